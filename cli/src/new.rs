@@ -41,6 +41,14 @@ const PACKAGE: Template = ("package.json", include_str!("../templates/js/package
 const JAVASCRIPT: &[Template] =
     &[COMPOSE, NPM_IGNORE, PACKAGE, ("app.js", include_str!("../templates/js/app.js"))];
 
+const WSGI_STARTER_COMPOSE: Template = (
+    "compose.yaml",
+    concat!(
+        include_str!("../templates/starters/compose.yaml"),
+        "      workers: 4  # so that pages load while others wait for a slow API\n"
+    ),
+);
+
 macro_rules! starter_file {
     ($name:literal) => {
         ($name, include_str!(concat!("../templates/starters/", $name)))
@@ -70,12 +78,15 @@ pub(crate) fn run(args: &args::New) -> CliResult<()> {
 /// A starter has a route and no published port, which would bypass the route's password.
 fn starter(kind: StarterKind) -> Vec<Template> {
     let page = starter_file!("page.html");
+    let compose = starter_file!("compose.yaml");
     let mut files = match kind {
-        StarterKind::Python => vec![starter_file!("app.py"), page, PYTHON_IGNORE, REQUIREMENTS],
-        StarterKind::Js => vec![starter_file!("app.js"), page, NPM_IGNORE, PACKAGE],
-        StarterKind::Static => vec![starter_file!("index.html")],
+        StarterKind::Python => {
+            vec![starter_file!("app.py"), page, PYTHON_IGNORE, REQUIREMENTS, WSGI_STARTER_COMPOSE]
+        }
+        StarterKind::Js => vec![starter_file!("app.js"), page, NPM_IGNORE, PACKAGE, compose],
+        StarterKind::Static => vec![starter_file!("index.html"), compose],
     };
-    files.extend([starter_file!("compose.yaml"), starter_file!("style.css")]);
+    files.push(starter_file!("style.css"));
     files
 }
 

@@ -88,6 +88,7 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.Targets/ReportResuming", &[Manager, Worker]),
     rule("/skep.v1.Targets/", &[User]),
     rule("/skep.v1.Sources/", &[User]),
+    rule("/skep.v1.Projects/ReportWrittenFiles", &[Manager, Worker]),
     rule("/skep.v1.Projects/", &[User]),
     rule("/skep.v1.Routes/", &[User]),
     rule("/skep.v1.RouteRetention/", &[User]),
@@ -203,7 +204,7 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
     (Operator, Scope::Tenant, "/skep.v1.Sources/", &["GetSources", "SaveSources"]),
     (Operator, Scope::Tenant, "/skep.v1.Projects/", &[
         "ListVisitors", "GetProject", "ListVersions", "RestoreVersion", "SaveProject", "ShareProject",
-        "GetSharedProject",
+        "GetSharedProject", "ListLentUpstreams", "ListWrittenFiles",
     ]),
     (Viewer, Scope::Stack, "/skep.v1.Routes/", &["ListRoutes"]),
     (Viewer, Scope::Stack, "/skep.v1.RouteRetention/", &["ListRetainedRoutes"]),
@@ -247,7 +248,7 @@ const PROVISIONER_METHODS: &[&str] = &[
 ];
 
 /// The methods of `Projects` with which an expired visitor downloads its work. They only read.
-const GRACE_METHODS: [&str; 2] = ["ListVisitors", "GetProject"];
+const GRACE_METHODS: [&str; 3] = ["ListVisitors", "GetProject", "ListLentUpstreams"];
 
 /// The minimum role and the scope that a method requires.
 fn needed(path: &str) -> (Role, Scope) {

@@ -90,6 +90,8 @@ pub use host::plan::{
 };
 #[doc(hidden)]
 pub use host::snapshot::Snapshot;
+#[doc(hidden)]
+pub use host::sockets::upstream_addresses;
 pub use host::stdio::LINE_MAX;
 pub use host::stores::backend::{
     KeyPage, KeyValueStore, SqlConnection, SqlRows, SqlValue, StoreError, StoreResult, Stores,

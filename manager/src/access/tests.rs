@@ -81,7 +81,7 @@ fn each_method_admits_exactly_its_callers() {
             ("Loans", _) => &[User],
             ("Stores" | "Tenants", _) => &[User],
             ("Invitations", "PreviewInvitation" | "AcceptInvitation") => &[User, Anonymous],
-            ("Problems", "ReportFaults") => &[Manager, Worker],
+            ("Problems", "ReportFaults") | ("Projects", "ReportWrittenFiles") => &[Manager, Worker],
             ("Problems" | "Projects" | "Revisions", _) => &[User],
             ("Invitations" | "SharedImages" | "StackExpiries" | "TenantTemplates", _) => &[User],
             ("Transfers", "GetLoaded") => &[Manager],

@@ -43,6 +43,7 @@ mod task_streams;
 mod tenants;
 pub(crate) mod volume_moves;
 mod write;
+mod written_files;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,6 +104,7 @@ struct Inner {
     accept_rates: Arc<hosting::AcceptRates>,
     commands: Arc<commands::Sessions>,
     forwards: task_streams::Forwards,
+    written_files: Arc<written_files::WrittenFiles>,
 }
 
 impl Control {
@@ -131,6 +133,7 @@ impl Control {
             accept_rates: Arc::default(),
             commands: Arc::default(),
             forwards: Arc::default(),
+            written_files: Arc::default(),
         }))
     }
 

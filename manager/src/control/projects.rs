@@ -9,7 +9,7 @@ use skep_api::{
     Error, Provenance, Result, RevisionOrigin, STACK_LABEL, Service, ServiceSpec, Tenant, Time,
     excerpt,
 };
-use skep_manager_core::hosting::{Visitor, last_error};
+use skep_manager_core::hosting::{ApiFormat, Balance, Loan, Visitor, last_error};
 use skep_manager_core::revision::{self, History, Version};
 use skep_manager_core::{View, editing, pinned_digest};
 use skep_wire::pb;
@@ -40,6 +40,47 @@ impl pb::projects_server::Projects for Control {
     ) -> RpcResult<pb::Project> {
         let control = self.current_for_caller(request.extensions(), "GetProject").await?;
         answer(Box::pin(control.0.get_project(request.get_ref())).await)
+    }
+
+    async fn list_lent_upstreams(
+        &self,
+        request: Request<pb::ByName>,
+    ) -> RpcResult<pb::ListLentUpstreamsResponse> {
+        let control = self.current_for_caller(request.extensions(), "ListLentUpstreams").await?;
+        let (own, stack) = (control.view(), &request.get_ref().name);
+        let missing = || Error::not_found(format!("no tenant has the stack {}", excerpt(stack)));
+        answer(own.tenant_of_stack(stack).ok_or_else(missing).map(|tenant| {
+            // A stack's view has no invitations.
+            let balances = Loan::balances(&self.0.group.reader().view(), &tenant.name);
+            let mut response = pb::ListLentUpstreamsResponse::default();
+            response.upstreams.extend(balances.into_iter().map(balance_row));
+            response
+        }))
+    }
+
+    async fn list_written_files(
+        &self,
+        request: Request<pb::ByName>,
+    ) -> RpcResult<pb::WrittenFiles> {
+        let control = self.current_for_caller(request.extensions(), "ListWrittenFiles").await?;
+        let view = control.view();
+        answer(view.find_service(&request.get_ref().name).map(|service| {
+            let mut response = pb::WrittenFiles::default();
+            response.tasks.extend(self.0.written_files.of(&view, service.id));
+            response
+        }))
+    }
+
+    async fn report_written_files(
+        &self,
+        request: Request<pb::WrittenFiles>,
+    ) -> RpcResult<pb::ReportWrittenFilesResponse> {
+        let node = crate::logs::node(&request);
+        answer(node.map(|node| {
+            let view = self.0.group.reader().view();
+            self.0.written_files.report(&view, node, request.into_inner().tasks);
+            pb::ReportWrittenFilesResponse::default()
+        }))
     }
 
     async fn list_versions(
@@ -251,6 +292,19 @@ fn kept_versions<'a>(view: &View, history: &'a History<'_>, service: &Service) -
     let mut versions = history.versions(&service.spec.name);
     versions.retain(|it| pinned_digest(it.image).is_some_and(|digest| needed.contains(&digest)));
     versions
+}
+
+fn balance_row(balance: Balance) -> pb::UpstreamBalance {
+    let (mut row, (format, method, path)) = (pb::UpstreamBalance::default(), balance.example);
+    row.set_format(match format {
+        ApiFormat::Anthropic => pb::ApiFormat::Anthropic,
+        ApiFormat::OpenAi => pb::ApiFormat::Openai,
+        _ => pb::ApiFormat::Other,
+    });
+    (row.name, row.allow, row.method, row.path) = (balance.name, balance.allow, method, path);
+    (row.budget, row.left) = (balance.budget, balance.left);
+    row.is_limited_by_total = balance.is_limited_by_total;
+    row
 }
 
 fn visitor_row(view: &View, tenant: &Tenant, date: Time) -> pb::Visitor {

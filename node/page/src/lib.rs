@@ -25,6 +25,7 @@ mod failure;
 mod guard;
 mod invitations;
 mod invite;
+mod lent;
 mod live;
 mod logs;
 mod omitted;

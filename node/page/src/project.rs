@@ -18,7 +18,7 @@ use skep_api::{
 use skep_compose::StackSpec;
 use skep_wire::pb;
 
-use crate::omitted;
+use crate::{lent, omitted};
 
 const README: &str = "Run `skep up` in this directory to serve the app.
 
@@ -37,8 +37,16 @@ const HEADER: &str = "# Run `skep up` in this directory. README.txt says what th
 # The swarm's routes, networks, limits, placement, bind mounts and secret values are left out.
 ";
 /// The options that affect the app itself, wherever it runs.
-const OPTIONS: [&str; 6] =
-    ["egress", "extra_hosts", "instance_reuse", "max_concurrency", "schedule", "stores"];
+const OPTIONS: [&str; 8] = [
+    "egress",
+    "extra_hosts",
+    "instance_reuse",
+    "max_concurrency",
+    "schedule",
+    "stall_timeout",
+    "stores",
+    "workers",
+];
 
 /// The changed files of a project. A removed one has no text.
 pub(crate) type Changes = BTreeMap<String, Option<String>>;
@@ -49,6 +57,7 @@ pub(crate) struct Project {
     pub(crate) configs: Vec<ConfigSpec>,
     pub(crate) sources: pb::ServiceSources,
     pub(crate) author: Author,
+    pub(crate) lent: Vec<pb::UpstreamBalance>,
 }
 
 /// The kind of user who wrote a project.
@@ -77,14 +86,15 @@ impl Archive {
         let mut notes = Vec::new();
         let compose = compose_file(&project, &mut notes);
         self.add_file(&format!("{directory}/compose.yaml"), compose.as_bytes())?;
-        let mut files = BTreeMap::new();
+        let apis = project.lent.iter().map(|it| lent::readme(it, &project.sources.kind));
+        let (apis, mut files) = (String::from_iter(apis), BTreeMap::new());
         for pb::SourceFile { path, text, data } in project.sources.files {
             files.insert(path, Some(text.map_or(data, String::into_bytes)));
         }
         files.extend(draft.into_iter().map(|(path, text)| (path, text.map(String::into_bytes))));
         notes.extend(self.add_sources(directory, files)?);
         let heading = if notes.is_empty() { "" } else { OMISSIONS };
-        let readme = format!("{README}{heading}{}", notes.concat());
+        let readme = format!("{README}{heading}{}{apis}", notes.concat());
         self.add_file(&format!("{directory}/README.txt"), readme.as_bytes())
     }
 
@@ -161,7 +171,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
 
 /// Adds a line to `notes` for each setting that is left out for the reader's sake.
 fn compose_file(project: &Project, notes: &mut Vec<String>) -> String {
-    let Project { spec, configs, sources, author } = project;
+    let Project { spec, configs, sources, author, .. } = project;
     let mut local = ServiceSpec { name: spec.name.clone(), ..ServiceSpec::default() };
     local.labels.clone_from(&spec.labels);
     local.labels.retain(|key, _| key.strip_prefix("skep.").is_some_and(|it| OPTIONS.contains(&it)));
@@ -225,7 +235,8 @@ mod tests {
         let draft = [("removed".to_owned(), None), (new.to_owned(), Some("2".to_owned()))];
         let (kind, entry) = ("javascript".to_owned(), new.to_owned());
         let sources = pb::ServiceSources { files, kind, entry, ..Default::default() };
-        let project = Project { spec: spec.clone(), configs: Vec::new(), sources, author };
+        let project =
+            Project { spec: spec.clone(), configs: Vec::new(), sources, author, lent: Vec::new() };
         let mut archive = Archive::new();
         archive.add_project("web", project, draft.into()).unwrap();
         let packed = [archive.take(), archive.finish().unwrap()].concat();

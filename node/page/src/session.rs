@@ -15,8 +15,8 @@ use tonic::{Code, Status};
 use crate::api::Api;
 use crate::live::{self, Feed, RefreshLock};
 use crate::{
-    actions, body, caller, deploy, invitations, logs, password, resources, revisions, rollout,
-    rotate, routes, settings, sources, stores, tenants, upload, versions, visitors,
+    actions, body, caller, deploy, invitations, lent, logs, password, resources, revisions,
+    rollout, rotate, routes, settings, sources, stores, tenants, upload, versions, visitors,
 };
 
 /// The delay before a credential is watched again, after a change of leader for example.
@@ -65,6 +65,8 @@ impl Backend {
             .route("/api/invitations/usage", get(invitations::usage))
             .route("/api/visitors", get(visitors::list))
             .route("/api/visitors/download", get(visitors::download))
+            .route("/api/visitors/upstreams", get(lent::list))
+            .route("/api/sources/written", get(sources::written))
             .route("/api/sources/file", get(sources::file))
             .route("/api/sources/versions", get(versions::list).post(versions::restore))
             .route("/api/sources/share", get(versions::shared).post(versions::share))

@@ -15,7 +15,7 @@ use skep_wire::pb;
 use crate::api::Api;
 use crate::failure::{Failure, refused};
 use crate::project::{self, Archive, Changes, Project};
-use crate::{actions, visitors};
+use crate::{actions, lent, visitors};
 
 #[derive(Deserialize)]
 pub(crate) struct Wanted {
@@ -89,6 +89,18 @@ pub(crate) async fn file(
     Ok(Json(json!({ "data": STANDARD.encode(text.map_or(data, String::into_bytes)) })))
 }
 
+/// Some of the files that a save would delete, by task. A leader of Skep 0.6.0 knows none.
+pub(crate) async fn written(
+    State(api): State<Api>,
+    Query(wanted): Query<Wanted>,
+) -> Result<Json<Value>, Failure> {
+    let tasks = match api.projects().list_written_files(pb::ByName { name: wanted.service }).await {
+        Err(status) if skep_wire::is_unknown_or_denied(&status) => Vec::new(),
+        listed => listed.map_err(refused)?.into_inner().tasks,
+    };
+    Ok(Json(tasks.iter().map(|it| json!({ "task": it.task, "paths": it.paths })).collect()))
+}
+
 pub(crate) async fn save(
     State(api): State<Api>,
     Json(Draft { service, base, files, uploads, remix }): Json<Draft>,
@@ -129,6 +141,7 @@ pub(crate) async fn download(
     let service = actions::find(&api, draft.service).await?;
     let author = visitors::author_of(&api, &service.id.to_string()).await?;
     let spec = (*service.spec).clone();
+    let lent = lent::lent_to(&api, &service.meta.stack).await.map_err(refused)?;
     let mut configs = Vec::new();
     for config in &spec.task.component.configs {
         let found = api.control().get_config(pb::ByName { name: config.id.to_string() }).await;
@@ -136,7 +149,11 @@ pub(crate) async fn download(
     }
     let packed = project::blocking(move || {
         let (mut archive, name) = (Archive::new(), spec.name.clone());
-        archive.add_project(&name, Project { spec, configs, sources, author }, draft.files)?;
+        archive.add_project(
+            &name,
+            Project { spec, configs, sources, author, lent },
+            draft.files,
+        )?;
         archive.finish()
     });
     Ok(project::attachment(packed.await?))

@@ -13,13 +13,14 @@ use axum::response::Response;
 use futures_util::stream;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use skep_api::{ConfigSpec, Error, ErrorKind, Result, ServiceSpec, excerpt};
+use skep_api::{ConfigSpec, Error, ErrorKind, Result, STACK_LABEL, ServiceSpec, excerpt};
 use skep_wire::{from_status, pb};
 
 use crate::api::Api;
 use crate::auth::Door;
 use crate::failure::{Failure, refused};
 use crate::guard::Transport;
+use crate::lent::lent_to;
 use crate::project::{self, Archive, Author, Changes, Project};
 use crate::rows::nanos_to_millis;
 
@@ -203,8 +204,11 @@ impl Collection {
         let found = self.api.projects().get_project(version).await;
         let found = found.map_err(|status| from_status(&status))?.into_inner();
         let configs = found.configs.into_iter().map(ConfigSpec::try_from);
+        let spec = ServiceSpec::try_from(found.spec.unwrap_or_default())?;
+        let lent = lent_to(&self.api, spec.labels.get(STACK_LABEL).unwrap_or(&spec.name)).await;
         Ok(Project {
-            spec: ServiceSpec::try_from(found.spec.unwrap_or_default())?,
+            spec,
+            lent: lent.map_err(|status| from_status(&status))?,
             configs: configs.collect::<std::result::Result<_, _>>()?,
             sources: found.sources.unwrap_or_default(),
             author,

@@ -8,6 +8,7 @@ import { post } from "./ask.js";
 import { h } from "./dom.js";
 import { removeAbandonedDrafts } from "./drafts.js";
 import { endedCard, ownVisitor, saveWork, timeLeft, visitorOf } from "./expiry.js";
+import { budget, lentTo, mainFile, usage } from "./lent.js";
 import { poll } from "./poll.js";
 import { portUrls } from "./routes.js";
 import { attempt } from "./session.js";
@@ -21,6 +22,8 @@ import { ownTenant } from "./tenants.js";
  */
 
 const URLS_MAX = 6;
+/** Only the language matters here, and that rarely changes. */
+const SOURCES_REFRESH_MS = 300_000;
 
 /** @type {Visit | null} */
 let kept = attempt(() => JSON.parse(localStorage.getItem("visit") ?? "null"));
@@ -101,6 +104,7 @@ export function visitorWelcome(services, changed) {
     unused.length > 0 && h("p", { key: "unused", class: "soft" }, `Your last save of ${unused.join(", ")} does not run, but is kept. `,
       h("button", { type: "button", class: "link", onclick: () => saveWork(tenant ?? "", token) }, "Download your code")),
     left < Infinity && h("p", { key: "expires", class: "soft" }, `This demo stops in ${timeLeft(left)}.`),
+    lentTo(tenant, changed).map((lent) => lentApi(lent, editable, changed)),
     h("div", { class: "steps" },
       first && step(`#/edit/${first.id}`, "Change a variable", "Edit the environment, and see the app restart with it."),
       first && step(`#/service/${first.id}`, "Follow the logs", "See what the app writes, and what it uses."),
@@ -110,6 +114,21 @@ export function visitorWelcome(services, changed) {
       h("summary", null, setup ? "Connect the command line" : "Show your access token"),
       h("p", { class: "soft" }, setup ? "Paste this into a terminal that has skep. " : "", "The token also signs you in from any browser, so keep it to yourself."),
       setup ? copyable(`${setup.trimEnd()}\nexport SKEP_TOKEN=${token}\nskep service ls`, "commands") : copyable(token, "token")));
+}
+
+/**
+ * @param {import("./lent.js").Lent} lent
+ * @param {Service | undefined} app
+ * @param {() => void} changed
+ */
+function lentApi(lent, app, changed) {
+  /** @type {import("./editor/project.js").Sources | null} */
+  const sources = app ? poll(`/api/sources?service=${app.id}`, changed, SOURCES_REFRESH_MS).value : null;
+  const file = sources ? mainFile(sources, sources.files.map(({ path }) => path)) : "";
+  const text = sources?.files.find(({ path }) => path === file)?.text ?? "";
+  return h("div", { key: `lent ${lent.name}`, class: "lent" },
+    h("p", null, "Your host lends you an API at ", h("code", null, `http://${lent.name}/`), " ", budget(lent)),
+    sources && h("details", null, h("summary", null, `How to call ${lent.name}`), usage(lent, { kind: sources.kind, file, text })));
 }
 
 /**

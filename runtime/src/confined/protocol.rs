@@ -239,6 +239,8 @@ pub(super) struct Status {
     latencies: Vec<u64>,
     waits_to_write: bool,
     has_written_layer: bool,
+    #[serde(deserialize_with = "bounded")]
+    pub(super) written_files: Vec<String>,
     /// What is wrong with its event triggers.
     pub(super) trigger_notice: String,
     #[serde(deserialize_with = "bounded")]
@@ -253,6 +255,7 @@ pub(super) struct Ending(#[serde(with = "OutcomeDef")] Outcome);
 impl Status {
     pub(super) fn new(
         stats: &SandboxStats,
+        written_files: Vec<String>,
         trigger_notice: String,
         cron_outcomes: Vec<CronOutcome>,
         idle_after: Option<u64>,
@@ -277,6 +280,7 @@ impl Status {
             latencies,
             waits_to_write: stats.waits_to_write,
             has_written_layer: stats.has_written_layer,
+            written_files,
             trigger_notice,
             cron_outcomes,
             idle_after,

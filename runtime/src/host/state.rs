@@ -17,7 +17,7 @@ use crate::host::http::{Client, EarlyBody};
 use crate::host::lifecycle::{self, OpenStdin, StopSignals};
 use crate::host::preview1::Descriptors;
 use crate::host::profile::{self, Interpreter};
-use crate::host::sockets::SocketsView;
+use crate::host::sockets::{SocketsView, UpstreamWaits};
 use crate::host::task::Task;
 use crate::limits::memory::{MemoryMeter, handle_bytes};
 
@@ -32,6 +32,7 @@ pub(crate) struct State {
     tls: Option<WasiTlsCtx>,
     pub(crate) client: Client,
     pub(crate) early_body: EarlyBody,
+    pub(crate) upstream_waits: UpstreamWaits,
     table: ResourceTable,
     task: Arc<Task>,
     files: Files,
@@ -65,6 +66,7 @@ impl State {
             tls: None,
             client: Client::new(task.clone()),
             early_body: EarlyBody::default(),
+            upstream_waits: UpstreamWaits::default(),
             table,
             task: task.clone(),
             files: Files::of_task(task),
@@ -109,7 +111,11 @@ impl State {
     }
 
     pub(crate) fn sockets(&mut self) -> SocketsView<'_> {
-        SocketsView { table: &mut self.table, task: &self.task }
+        SocketsView {
+            table: &mut self.table,
+            task: &self.task,
+            upstream_waits: &self.upstream_waits,
+        }
     }
 
     pub(crate) fn files(&mut self) -> FilesView<'_> {

@@ -280,6 +280,12 @@ impl Sandbox {
         Vec::from_iter(texts.flatten()).join("; ")
     }
 
+    /// The paths of some files in its writable layer.
+    #[doc(hidden)]
+    pub fn written_files(&self) -> Vec<String> {
+        self.task.extension.layer.as_ref().map(|it| it.files.first()).unwrap_or_default()
+    }
+
     /// How the latest run of each cron trigger has ended.
     #[doc(hidden)]
     pub fn cron_outcomes(&self) -> Vec<CronOutcome> {

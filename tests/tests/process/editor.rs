@@ -12,8 +12,12 @@ use crate::pages::LIMIT;
 use crate::source_apps::{add_interpreter, shell};
 
 pub(crate) fn start() -> Result<Daemon> {
-    let args =
-        vec![format!("--http-port={}", free_port()?), format!("--https-port={}", free_port()?)];
+    start_with(Vec::new())
+}
+
+fn start_with(mut args: Vec<String>) -> Result<Daemon> {
+    args.push(format!("--http-port={}", free_port()?));
+    args.push(format!("--https-port={}", free_port()?));
     let daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
     daemon.init_swarm()?;
     fs::write(daemon.dir().join("key.pub"), rcgen::KeyPair::generate()?.public_key_pem())?;
@@ -67,6 +71,39 @@ fn an_app_in_javascript_is_edited_in_a_browser_and_its_download_runs() -> Result
 #[ignore = "run by `cargo xtask soak apps`"]
 fn an_app_in_python_is_edited_in_a_browser_and_its_download_runs() -> Result<()> {
     edit_and_download("python", "Python")
+}
+
+fn call_a_lent_api(language: &str, interpreter: &str) -> Result<()> {
+    let port = free_port()?;
+    let daemon = start_with(vec![format!("--allow-host-port={port}")])?;
+    add_interpreter(&daemon, interpreter)?;
+    let invite = format!(
+        "skep swarm update --wasi-0-3 everyone --tenant-domain demo.test --ui-host console.test >&2
+         echo hunter2-a | skep secret create key - >&2; skep new --starter {language} demo >&2
+         skep invite create --set require=seccomp --set cpus=unlimited --starter demo class"
+    );
+    let mut browser = Command::new("node");
+    browser
+        .arg(repository().join("tests/browser/lent.mjs"))
+        .env("PACKAGES", repository().join("target/browser"))
+        .env("SHOTS", repository().join("target/page"))
+        .env("LINK", shell(&daemon, &invite)?.trim())
+        .env("LANGUAGE", language)
+        .env("API_PORT", port.to_string())
+        .env("ARCHIVE", daemon.dir().join("project.tar.gz"))
+        .env("SKEP", binary()?)
+        .env("SKEP_HOST", daemon.host());
+    daemon.run_within(&mut browser, LIMIT)?.ok().map(drop)
+}
+
+#[test]
+fn the_javascript_starter_calls_a_lent_api_with_its_example_in_a_browser() -> Result<()> {
+    call_a_lent_api("js", "JavaScript")
+}
+
+#[test]
+fn the_python_starter_calls_a_lent_api_with_its_example_in_a_browser() -> Result<()> {
+    call_a_lent_api("python", "Python")
 }
 
 #[test]

@@ -1,12 +1,12 @@
 //! Node.js and Python servers are programs that keep running: `tests/apps/servers`.
 
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, Shutdown, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::thread;
 
 use anyhow::{Context, Result, ensure};
 use skep_tests::websocket::{BINARY, CLOSE, CONTINUATION, MORE, PING, PONG, TEXT, WebSocket};
-use skep_tests::{Daemon, LIMIT, free_port, http, wait_for};
+use skep_tests::{Daemon, LIMIT, Setup, free_port, http, wait_for};
 
 use crate::source_apps::{add_interpreter, shell};
 
@@ -292,6 +292,38 @@ fn a_wsgi_app_has_its_workers_and_reads_a_body_on_demand() -> Result<()> {
 
     server.update("--env-add SCRIPT_NAME=/shop")?;
     check_wsgi_responses(&server)
+}
+
+#[test]
+fn a_wait_for_an_upstream_is_not_a_stall_but_a_sleep_beside_its_idle_connection_is() -> Result<()> {
+    let api = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    let port = api.local_addr()?.port();
+    let args = vec![format!("--allow-host-port={port}")];
+    let daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
+    daemon.init_swarm()?;
+    add_interpreter(&daemon, "Python")?;
+    shell(&daemon, "echo hunter2-a | skep secret create key -")?;
+    let options = format!(
+        r#"--label skep.stall_timeout=2s --label skep.egress=host.docker.internal:{port} \
+           --label 'skep.upstreams={{"api":{{"url":"http://host.docker.internal:{port}","secret":"key"}}}}'"#
+    );
+    let server = Server::create(&daemon, "upstream", &options)?;
+    let body = |mut stream: TcpStream| {
+        let mut text = String::new();
+        stream.read_to_string(&mut text).map(|_| text)
+    };
+    let asking = server.begin("GET /ask", "Connection: close\r\n")?;
+    server.logged("asking", 1)?;
+    let other = server.begin("GET /", "Connection: close\r\n")?;
+    server.logged("requests are queued while the app waits for an upstream (GET /ask)", 1)?;
+    let (mut answering, _) = api.accept()?;
+    answering.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nanswer")?;
+    ensure!(body(asking)?.ends_with("answer") && body(other)?.ends_with("home"));
+
+    let _sleeping = server.begin("GET /sleep", "")?;
+    server.logged("sleeping", 1)?;
+    let _other = server.begin("GET /", "")?;
+    server.logged("the app did not yield", 1).map(drop)
 }
 
 fn check_wsgi_responses(server: &Server<'_>) -> Result<()> {

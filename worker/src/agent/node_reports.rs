@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use skep_api::{CronOutcome, Id, Node, ReadinessReport, Task, UpdateReadiness};
 use skep_wire::pb::node_reports_client::NodeReportsClient;
 use skep_wire::pb::problems_client::ProblemsClient;
+use skep_wire::pb::projects_client::ProjectsClient;
 use skep_wire::pb::request_reports_client::RequestReportsClient;
 use skep_wire::pb::schedules_client::SchedulesClient;
 use skep_wire::pb::targets_client::TargetsClient;
@@ -47,6 +48,7 @@ pub(crate) struct NodeReports {
     schedules: SchedulesClient<Channel>,
     targets: TargetsClient<Channel>,
     problems: ProblemsClient<Channel>,
+    projects: ProjectsClient<Channel>,
     present: Arc<Present>,
     inventory: Inventory,
     fabric: Arc<Fabric>,
@@ -69,6 +71,7 @@ impl NodeReports {
             schedules: SchedulesClient::new(channel.clone()),
             targets: TargetsClient::new(channel.clone()),
             problems: ProblemsClient::new(channel.clone()),
+            projects: ProjectsClient::new(channel.clone()),
             present: present.clone(),
             inventory,
             fabric: fabric.clone(),
@@ -93,6 +96,7 @@ impl NodeReports {
             Box::pin(follow("runs", reports.runs(), |runs| self.send_runs(runs, &sent))),
             follow("resuming tasks", reports.resuming(), |tasks| self.send_resuming(tasks)),
             Box::pin(follow("faults", reports.faults(), |faults| self.send_faults(faults))),
+            Box::pin(follow("written files", reports.written_files(), |it| self.send_files(it))),
             Box::pin(follow("readiness", reports.readiness(), |it| self.send_readiness(it))),
             Box::pin(self.follow_cron_outcomes(reports.cron_outcomes())),
             self.follow_busy_tasks(&period),
@@ -156,6 +160,10 @@ impl NodeReports {
 
     async fn send_faults(&self, faults: pb::ReportFaultsRequest) -> Result<(), Status> {
         self.problems.clone().report_faults(faults).await.map(drop)
+    }
+
+    async fn send_files(&self, files: pb::WrittenFiles) -> Result<(), Status> {
+        self.projects.clone().report_written_files(files).await.map(drop)
     }
 
     async fn follow_cron_outcomes(&self, mut outcomes: watch::Receiver<CronOutcomes>) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use skep_api::{CronOutcome, Id, NodeRuns, ReadinessReport, Service, Task, TaskReport};
-use skep_wire::pb::ReportFaultsRequest;
+use skep_wire::pb::{ReportFaultsRequest, WrittenFiles};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -36,6 +36,7 @@ pub(crate) struct Reports {
     cron_outcomes: watch::Sender<CronOutcomes>,
     runs: watch::Sender<Runs>,
     faults: watch::Sender<ReportFaultsRequest>,
+    written_files: watch::Sender<WrittenFiles>,
     readiness: watch::Sender<ReadinessReport>,
 }
 
@@ -114,6 +115,14 @@ impl Reports {
 
     pub(super) fn faults(&self) -> watch::Receiver<ReportFaultsRequest> {
         self.faults.subscribe()
+    }
+
+    pub(crate) fn set_written_files(&self, files: WrittenFiles) {
+        self.written_files.send_if_modified(|last| std::mem::replace(last, files) != *last);
+    }
+
+    pub(super) fn written_files(&self) -> watch::Receiver<WrittenFiles> {
+        self.written_files.subscribe()
     }
 
     pub(crate) fn set_readiness(&self, report: ReadinessReport) {

@@ -164,6 +164,10 @@ impl Running for ConfinedSandbox {
         ConfinedSandbox::trigger_notice(self)
     }
 
+    fn written_files(&self) -> Vec<String> {
+        ConfinedSandbox::written_files(self)
+    }
+
     fn cron_outcomes(&self) -> Vec<CronOutcome> {
         ConfinedSandbox::cron_outcomes(self)
     }

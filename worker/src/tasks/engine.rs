@@ -162,6 +162,11 @@ pub(crate) trait Running: Send + Sync {
     /// Gives its event triggers a changed grant.
     fn update_triggers(&self, _: &TriggerGrant) {}
 
+    /// The paths of some files in its writable layer.
+    fn written_files(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// What is wrong with its event triggers or its external server; empty if nothing.
     fn trigger_notice(&self) -> String {
         String::new()
@@ -501,6 +506,10 @@ impl Running for Sandbox {
 
     fn trigger_notice(&self) -> String {
         Sandbox::trigger_notice(self)
+    }
+
+    fn written_files(&self) -> Vec<String> {
+        Sandbox::written_files(self)
     }
 
     fn cron_outcomes(&self) -> Vec<CronOutcome> {

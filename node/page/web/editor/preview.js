@@ -13,8 +13,14 @@ const SANDBOX = "allow-downloads allow-forms allow-popups allow-same-origin allo
 const [READY_INTERVAL_MS, WAITING_INTERVAL_MS] = [30_000, 1000];
 /** A page with an endless loop never finishes loading, and would occupy a processor until it is removed. */
 const LOAD_SECONDS_MAX = 15;
+/** The wait for the app's response is not part of that, because a model can take minutes. This is the node's limit for it. */
+const RESPONSE_SECONDS_MAX = 600;
+/** From then on, the preview says why it is empty. */
+const SILENT_SECONDS_MAX = 5;
 
 export class Preview {
+  /** The path that opens when the next version is live; empty for the same. */
+  nextPath = "";
   #path = "/";
   /** A change of any of these loads the frame again. */
   #image = "";
@@ -23,8 +29,10 @@ export class Preview {
   #mark;
   /** Why the frame is not shown; empty if it is. */
   #stopped = "";
-  /** The frame that took too long to load. Any other is shown again. */
-  #overdue = "";
+  /** The frame that took too long to load, and why. Any other is shown again. */
+  #overdue = { key: "", why: "" };
+  /** Whether the frame has long waited for the app's response. */
+  #isWaiting = false;
   /** The frame that the user started after that, which has no time limit. */
   #unlimited = "";
 
@@ -38,14 +46,31 @@ export class Preview {
    * Loads the app, and keeps the mark for as long as the frame is shown.
    * @param {HTMLIFrameElement} frame
    * @param {string} url
-   * @param {() => void} overdue Called if the app does not finish loading in time.
+   * @param {(why: string) => void} report Called with the reason if the app takes too long, and without when a wait begins or ends.
    */
-  #start(frame, url, overdue) {
-    const timer = setTimeout(overdue, LOAD_SECONDS_MAX * 1000);
+  #start(frame, url, report) {
+    let [waiting, loading] = [0, 0];
+    /** @param {boolean} isWaiting */
+    const note = (isWaiting) => {
+      if (isWaiting === this.#isWaiting) return;
+      this.#isWaiting = isWaiting;
+      report("");
+    };
+    const timer = setInterval(() => {
+      // Until the response arrives, the frame has a blank document of this origin.
+      const isBlank = frame.contentDocument !== null;
+      note(isBlank && ++waiting >= SILENT_SECONDS_MAX);
+      if (isBlank && waiting === RESPONSE_SECONDS_MAX) report(`the app did not respond in ${RESPONSE_SECONDS_MAX / 60} minutes. Look for an endless loop in its code`);
+      if (!isBlank && ++loading === LOAD_SECONDS_MAX) report(`the page did not finish loading in ${LOAD_SECONDS_MAX} seconds. Look for an endless loop in its scripts`);
+    }, 1000);
+    const finish = () => {
+      clearInterval(timer);
+      queueMicrotask(() => note(false));
+    };
     // Only once the last frame is gone. If that one hangs, this one would share its process.
     queueMicrotask(() => {
       frame.src = url;
-      frame.onload = () => clearTimeout(timer);
+      frame.onload = finish;
     });
     const listening = new AbortController();
     /** @param {boolean} isShown */
@@ -54,7 +79,7 @@ export class Preview {
     window.addEventListener("pagehide", () => mark(false), { signal: listening.signal });
     mark(!document.hidden);
     return () => {
-      clearTimeout(timer);
+      finish();
       listening.abort();
       // A frame that replaces this one has already started.
       queueMicrotask(() => mark(document.querySelector(".preview iframe") !== null && !document.hidden));
@@ -68,6 +93,7 @@ export class Preview {
     const route = routes?.find((route) => route.service === service.id && route.url);
     const base = routes && (route?.url ?? portUrls(service)[0]);
     this.#isReady = route?.errors.length === 0;
+    if (isLive && this.nextPath && this.#image !== service.image) [this.#path, this.nextPath] = [this.nextPath, ""];
     if (isLive) this.#image = service.image;
     const section = { key: "preview", class: "preview", "aria-label": "Preview" };
     if (!base || new URL(base).origin === location.origin) {
@@ -77,10 +103,8 @@ export class Preview {
     const external = { href: url, target: "_blank", rel: "noreferrer" };
     const currentKey = () => `${url} ${this.#image} ${this.#reloads} ${this.#isReady}`;
     const key = currentKey();
-    const isOverdue = key === this.#overdue;
-    const stopped = isOverdue
-      ? `The preview was stopped, because the page did not finish loading in ${LOAD_SECONDS_MAX} seconds. Look for an endless loop in its scripts. If it is only slow, choose Start.`
-      : this.#stopped;
+    const isOverdue = key === this.#overdue.key;
+    const stopped = isOverdue ? `The preview was stopped, because ${this.#overdue.why}. If it is only slow, choose Start.` : this.#stopped;
     /** @param {SubmitEvent & {target: HTMLFormElement}} event */
     const onsubmit = (event) => {
       event.preventDefault();
@@ -90,8 +114,8 @@ export class Preview {
       this.#stopped = "";
       changed();
     };
-    const start = (/** @type {HTMLIFrameElement} */ frame) => this.#start(frame, url, () => {
-      if (key !== this.#unlimited) this.#overdue = key;
+    const start = (/** @type {HTMLIFrameElement} */ frame) => this.#start(frame, url, (why) => {
+      if (why && key !== this.#unlimited) this.#overdue = { key, why };
       changed();
     });
     const stop = () => {
@@ -105,6 +129,8 @@ export class Preview {
         h("button", { class: "quiet" }, stopped ? "Start" : "Reload"),
         !stopped && h("button", { type: "button", class: "quiet", onclick: stop }, "Stop"),
         h("a", { class: "button quiet", ...external }, "Open ↗")),
+      this.#isWaiting && !stopped && h("p", { key: "waiting", class: "notice", role: "status" },
+        "Waiting for the app's response. A model can take minutes. If the page calls none, look for an endless loop."),
       location.protocol === "https:" && url.startsWith("http:")
         ? h("p", { class: "empty" }, "Browsers do not show an HTTP site inside an HTTPS page. ", h("a", external, "Open the app in a new tab"), ".")
         : stopped ? h("p", { class: "empty", role: "status" }, stopped)

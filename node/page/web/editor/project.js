@@ -3,7 +3,7 @@
 import { post, say } from "../ask.js";
 import { confirmed } from "../confirm.js";
 import { download } from "../download.js";
-import { get } from "../poll.js";
+import { get, poll } from "../poll.js";
 import { attempt } from "../session.js";
 import { swarm } from "../swarm.js";
 import { bytes } from "../words.js";
@@ -17,6 +17,7 @@ import { movedLine, placesOf } from "./places.js";
  */
 
 const RETRY_MS = 1500;
+const WRITTEN_REFRESH_MS = 5000;
 /** Most apps load much sooner, but a node waits for minutes. */
 const SLOW_START_MS = 10_000;
 /** The manager's limits for one editable file, and for all files. */
@@ -95,6 +96,14 @@ export class Project {
       this.#places.set(key, places);
       return { ...fault, places: places.map(({ path, line }) => ({ path, line: movedLine(line, ran(path), draft.text(path) ?? "") })) };
     });
+  }
+
+  /** Some of the files that the running version has written outside its volumes. */
+  writtenFiles() {
+    /** @type {{task: string, paths: string[]}[]} */
+    const reported = poll(`/api/sources/written?service=${this.id}`, this.changed, WRITTEN_REFRESH_MS).value ?? [];
+    const running = reported.filter(({ task }) => swarm.task.get(task)?.want === "running");
+    return [...new Set(running.flatMap(({ paths }) => paths))];
   }
 
   /** Hides the errors until one occurs again. */

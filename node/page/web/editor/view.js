@@ -1,8 +1,10 @@
 // `#/code/SERVICE`: the editor, which takes the whole window and loads on first use.
 
 import { when } from "../account.js";
+import { say } from "../ask.js";
 import { h } from "../dom.js";
 import { ownVisitor, timeLeft, WARNING_MS } from "../expiry.js";
+import { lentTo, mainFile } from "../lent.js";
 import { logs } from "../logs.js";
 import { attempt } from "../session.js";
 import { signOutButton } from "../signout.js";
@@ -12,6 +14,7 @@ import { Area } from "./area.js";
 import { framesIn, KINDS } from "./faults.js";
 import { button, fileActions, fileList } from "./files.js";
 import { History } from "./history.js";
+import { lentList } from "./lent.js";
 import { picture } from "./picture.js";
 import { Preview } from "./preview.js";
 import { Project } from "./project.js";
@@ -23,6 +26,8 @@ import { Undo } from "./undo.js";
 
 /** A phone shows one at a time. */
 const PANES = ["Code", "App", "Log"];
+/** A node reports one more written file than this, which shows that there are others. */
+const FILES_MAX = 3;
 /** @type {Map<string, Editor>} */
 const editors = new Map();
 
@@ -58,12 +63,6 @@ function endNotice({ invitation, expires, deleted }) {
   return notice("end", hasGrace ? "busy" : "bad", h("p", null, h("strong", null, "Your time ends soon."), ` The app then stops. ${after}`));
 }
 
-/** The file that opens first. @param {Sources} sources @param {string[]} paths */
-function mainFile({ kind, entry }, paths) {
-  const name = kind === "python" ? `${entry.split(":")[0].replaceAll(".", "/")}.py` : entry || "index.html";
-  return paths.includes(name) ? name : (paths.find((path) => path.endsWith(`/${name}`)) ?? paths[0] ?? "");
-}
-
 class Editor {
   #path = attempt(() => sessionStorage.getItem("file")) ?? "";
   #pane = PANES[0];
@@ -85,6 +84,8 @@ class Editor {
   #revealed = "";
   /** @type {ReturnType<Project["faults"]>} Those of this render. */
   #faults = [];
+  /** @type {Set<string>} The written files whose notice was dismissed. */
+  #knownFiles = new Set();
 
   /** @param {Project} project */
   constructor(project) {
@@ -123,6 +124,7 @@ class Editor {
             fileActions(files, (next) => project.rename(files.path, next))),
           picture(project, this.#path),
           this.#content(),
+          this.#lent(sources),
           h("p", { key: "keys", id: "keys", class: "hint" }, "Ctrl+S or ⌘S saves. Tab indents. Esc, then Tab, leaves the text.")),
       ],
       this.#preview.view(project),
@@ -138,6 +140,25 @@ class Editor {
     this.#history.isOpen = false;
     attempt(() => sessionStorage.setItem("file", path));
     this.project.changed();
+  }
+
+  /** @param {Sources} sources */
+  #lent(sources) {
+    const { service, draft, changed } = this.project;
+    const main = () => {
+      const file = mainFile(sources, draft.paths());
+      return { kind: sources.kind, file, text: draft.text(file) ?? "" };
+    };
+    /** @type {import("./lent.js").Add} */
+    const add = (code, page) => {
+      const { file, text } = main();
+      const before = text.trimEnd() + (sources.kind === "python" ? "\n\n\n" : "\n\n");
+      draft.write(file, before + code);
+      this.#open({ path: file, line: before.split("\n").length });
+      this.#preview.nextPath = page;
+      say(`The example is at the end of ${file}.${page && ` Save, and the preview opens ${page}.`}`);
+    };
+    return lentList(lentTo(service.stack ?? link.stack, changed), main, sources.readOnly ? null : add);
   }
 
   #status() {
@@ -191,12 +212,29 @@ class Editor {
       (refusal || loadError) && notice("refusal", "bad", refusal || loadError),
       this.project.isStartingSlowly && notice("slow", "busy", "This version is still starting. Look for an endless loop or a wait outside its request handlers. You can save again now."),
       this.#faultNotices(),
+      !readOnly && this.#writtenNotice(),
       draft.conflicts().map((path) => notice(`conflict ${path}`, "busy",
         h("details", null, h("summary", null, h("strong", null, path), " was changed elsewhere while you edited it."),
           h("pre", { tabindex: 0 }, draft.deployed.get(path)?.text ?? "It was deleted, or is no longer text.")),
         button("Keep mine", () => (draft.overwrite(path), changed())),
         button("Discard mine", () => (draft.discard(path), changed())))),
     ];
+  }
+
+  #writtenNotice() {
+    const { project } = this;
+    const paths = project.writtenFiles();
+    if (paths.every((path) => this.#knownFiles.has(path))) return null;
+    const dismiss = () => {
+      paths.forEach((path) => this.#knownFiles.add(path));
+      project.changed();
+    };
+    const store = project.sources?.kind === "python" ? 'skep.db.connect("default")' : 'database() from "skep"';
+    return notice("written", "busy",
+      h("p", null, h("strong", null, "The next save deletes the files that your app wrote:"),
+        h("code", null, paths.slice(0, FILES_MAX).join(", "), paths.length > FILES_MAX && " and others"),
+        `To keep data, put it in the app's store with ${store}, or write it to a volume.`),
+      h("button", { type: "button", class: "link", onclick: dismiss }, "Dismiss"));
   }
 
   #faultNotices() {

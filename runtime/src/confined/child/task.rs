@@ -183,7 +183,8 @@ async fn serve(
         }
         let idle_after = sandbox.is_stateless().then_some(received);
         let (notice, cron_outcomes) = (sandbox.trigger_notice(), sandbox.cron_outcomes());
-        let status = Status::new(&sandbox.stats(), notice, cron_outcomes, idle_after);
+        let files = sandbox.written_files();
+        let status = Status::new(&sandbox.stats(), files, notice, cron_outcomes, idle_after);
         if status != reported {
             control.send(&Event::Status(status.clone()));
             reported = status;

@@ -18,6 +18,7 @@ use super::image::Launch;
 use super::{ConfinedImage, ConfinedRequestPermit, TenantRuntime};
 use crate::confined::protocol::{Command, Ending, Event, Status, ToChild, shorten};
 use crate::host::backends::Servers;
+use crate::host::files::written::{WRITTEN_FILES_MAX, shorten_path};
 use crate::host::files::{Exchange, Transfer};
 use crate::host::profile::BATCH_BYTES_MAX;
 use crate::os::channel::{Blob, Stream};
@@ -160,6 +161,14 @@ impl ConfinedSandbox {
     /// See [`Sandbox::trigger_notice`](crate::Sandbox::trigger_notice).
     pub fn trigger_notice(&self) -> String {
         shorten(&self.0.state.lock().status.trigger_notice)
+    }
+
+    /// The paths of some files in its writable layer, as the untrusted process reports them.
+    #[doc(hidden)]
+    pub fn written_files(&self) -> Vec<String> {
+        let state = self.0.state.lock();
+        let paths = state.status.written_files.iter().take(WRITTEN_FILES_MAX);
+        paths.map(|path| shorten_path(path).to_owned()).collect()
     }
 
     /// How the latest run of each cron trigger has ended, as the untrusted process reports it.

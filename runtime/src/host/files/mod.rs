@@ -45,6 +45,7 @@ mod statfs;
 mod threads;
 mod tree;
 mod writable;
+pub(crate) mod written;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

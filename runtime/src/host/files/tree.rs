@@ -195,7 +195,8 @@ impl Tree {
             && let Some(Node::Directory(directory)) = self.root.entries.get(name)
             && let Some(mount) = directory.mount
         {
-            self.mounts[mount] = directory.overlay(layer, Some(&self.mounts[mount]));
+            let path = format!("/{name}");
+            self.mounts[mount] = directory.overlay(layer, path, Some(&self.mounts[mount]));
         }
     }
 
@@ -203,7 +204,8 @@ impl Tree {
     /// changes to them. Like any mount, one at `/` hides what the image has there.
     pub(crate) fn with_image_files(mut self, files: Option<&ImageFiles>) -> Self {
         let lower = files.map(|files| &files.mount);
-        let overlay = self.layer.as_ref().map(|layer| self.root.overlay(layer, lower));
+        let overlay =
+            self.layer.as_ref().map(|layer| self.root.overlay(layer, String::new(), lower));
         if let Some(mount) = overlay.or_else(|| lower.cloned())
             && self.root.mount.is_none_or(|mount| self.mounts[mount].is_image)
         {
@@ -337,7 +339,7 @@ impl Tree {
 
 impl Directory {
     /// The mount for this directory that keeps the changes to `lower` in `layer`.
-    fn overlay(&self, layer: &Arc<WritableLayer>, lower: Option<&Mount>) -> Mount {
+    fn overlay(&self, layer: &Arc<WritableLayer>, at: String, lower: Option<&Mount>) -> Mount {
         let lower = match lower.map(|mount| &mount.source) {
             Some(MountSource::Host(directory, _)) => Some(directory.dir.clone()),
             _ => None,
@@ -355,7 +357,7 @@ impl Directory {
                 }
             }
         }
-        let source = MountSource::Overlay(Overlay::new(layer.clone(), lower, covered));
+        let source = MountSource::Overlay(Overlay::new(layer.clone(), at, lower, covered));
         Mount { source, read_only: true, is_image: true }
     }
 

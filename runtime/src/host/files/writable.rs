@@ -12,6 +12,7 @@ use rustix::io::Errno;
 use skep_api::Bytes;
 
 use super::space::{BLOCK_COST, SEEK_COST, Space};
+use super::written::WrittenFiles;
 
 /// A layer or a quota allows one name for this much of its size. By default, ext4 has one inode
 /// for as much.
@@ -29,6 +30,7 @@ pub struct WritableLayer {
     names: AtomicU64,
     directories: AtomicU64,
     is_written: AtomicBool,
+    pub(crate) files: WrittenFiles,
     _owner: Box<dyn Any + Send + Sync>,
 }
 
@@ -54,8 +56,8 @@ impl WritableLayer {
         size: Bytes,
         owner: Box<dyn Any + Send + Sync>,
     ) -> Arc<Self> {
-        let (names, directories, is_written) = Default::default();
-        Arc::new(Self { space, name, size, names, directories, is_written, _owner: owner })
+        let (names, directories, is_written, files) = Default::default();
+        Arc::new(Self { space, name, size, names, directories, is_written, files, _owner: owner })
     }
 
     /// Whether the task has changed a file.

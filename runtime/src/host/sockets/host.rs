@@ -12,7 +12,7 @@ use wasmtime_wasi::p2::{
 };
 
 use super::tcp::{Family, State, TcpSocket};
-use super::{SocketsView, error_code};
+use super::{SocketsView, error_code, upstream_addresses};
 
 type Streams = (Resource<DynInputStream>, Resource<DynOutputStream>);
 
@@ -227,7 +227,9 @@ impl SocketsView<'_> {
         socket: &Resource<TcpSocket>,
         connection: crate::Connection,
     ) -> SocketResult<Streams> {
-        let (receiver, sender) = self.table.get_mut(socket)?.open(connection);
+        let is_upstream = upstream_addresses().any(|ip| ip == connection.peer.ip());
+        let (mut receiver, sender) = self.table.get_mut(socket)?.open(connection);
+        receiver.upstream_waits = is_upstream.then(|| self.upstream_waits.clone());
         let input: DynInputStream = Box::new(receiver);
         let output: DynOutputStream = Box::new(sender);
         Ok((self.table.push_child(input, socket)?, self.table.push_child(output, socket)?))

@@ -19,6 +19,7 @@ mod streams;
 mod tcp;
 mod udp;
 mod udp_host;
+mod upstream;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -28,6 +29,8 @@ use wasmtime::component::{HasData, ResourceTable};
 use wasmtime_wasi::p2::bindings::sockets::network::ErrorCode;
 
 pub(crate) use self::module::Socket;
+pub(crate) use self::upstream::UpstreamWaits;
+pub use self::upstream::upstream_addresses;
 use crate::host::task::Task;
 use crate::limits::memory::{Charge, MemoryBudget};
 use crate::{NetworkError, PIPE_BUFFER_MAX};
@@ -36,6 +39,7 @@ use crate::{NetworkError, PIPE_BUFFER_MAX};
 pub(crate) struct SocketsView<'a> {
     pub(crate) table: &'a mut ResourceTable,
     pub(crate) task: &'a Arc<Task>,
+    pub(crate) upstream_waits: &'a UpstreamWaits,
 }
 
 /// The type that stands for [`SocketsView`] in the linker.

@@ -14,7 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use wasmtime_wasi::p2::{InputStream, OutputStream, Pollable, StreamError, StreamResult};
 
-use super::SocketQuota;
+use super::{SocketQuota, UpstreamWaits};
 use crate::host::network::pipe::{Backlog, PipeReader, PipeWriter};
 
 /// The size of one read.
@@ -26,7 +26,11 @@ const ORPHAN_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// A guest's input stream. Shared with its socket, which may shut it down.
 #[derive(Clone)]
-pub(super) struct Receiver(Arc<Mutex<PipeReader>>);
+pub(super) struct Receiver {
+    pipe: Arc<Mutex<PipeReader>>,
+    /// Set if the peer is an upstream.
+    pub(super) upstream_waits: Option<UpstreamWaits>,
+}
 
 /// A guest's output stream. Shared with its socket, which may shut it down.
 #[derive(Clone)]
@@ -51,7 +55,7 @@ enum State {
 
 impl Receiver {
     pub(super) fn new(pipe: PipeReader) -> Self {
-        Self(Arc::new(Mutex::new(pipe)))
+        Self { pipe: Arc::new(Mutex::new(pipe)), upstream_waits: None }
     }
 
     pub(super) fn shutdown(&self) {
@@ -63,13 +67,14 @@ impl Receiver {
     }
 
     fn lock(&self) -> MutexGuard<'_, PipeReader> {
-        self.0.lock()
+        self.pipe.lock()
     }
 }
 
 #[async_trait::async_trait]
 impl Pollable for Receiver {
     async fn ready(&mut self) {
+        let _wait = self.upstream_waits.as_ref().map(UpstreamWaits::begin);
         poll_fn(|cx| self.poll_ready(cx)).await;
     }
 }

@@ -18,7 +18,7 @@ const FILTERED: &str = "
     GET /api/session | GET /api/configs | GET /api/secrets | GET /api/images | GET /api/volumes
     GET /api/routes | GET /api/tenants | GET /api/tenants/usage | GET /api/live
     GET /api/me?app=a | GET /api/stacks | GET /api/stores | GET /api/live?poll=true
-    GET /api/visitors | GET /api/visitors/download
+    GET /api/visitors | GET /api/visitors/download | GET /api/visitors/upstreams?stack=neighbour
     GET /api/revisions?stack=neighbour | GET /api/problems
     GET /api/needs?kind=store&name=neighbour/default | GET /api/needs?kind=stack&name=neighbour
     GET /api/needs?kind=tenant&name=neighbour | GET /api/needs?kind=token&name=neighbour";
@@ -59,6 +59,7 @@ const REFUSED: &str = r#"
     POST /api/revisions {"stack":"@","revision":"1"}
     GET /api/sources?service=@ | POST /api/sources {"service":"@","files":{"a":"b"}}
     POST /api/sources/download {"service":"@","files":{}} | GET /api/sources/file?service=@&path=a
+    GET /api/sources/written?service=@
     GET /api/sources?service=@&image=a | POST /api/sources {"service":"@","files":{},"uploads":{"a":"eA=="}}
     GET /api/sources/versions?service=@ | POST /api/sources/versions {"service":"@","image":"a"}
     GET /api/sources/share?service=@ | POST /api/sources/share {"service":"@","shared":true}

@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Result, ensure};
-use skep_tests::{Daemon, Invitation, Setup, free_port, http, wait_for};
+use skep_tests::{Daemon, Invitation, Setup, Visitor, free_port, http, wait_for};
 
 /// Starts a server that responds with a request's authorisation, and with that key's last character.
 fn echo_server() -> Result<u16> {
@@ -54,13 +54,20 @@ fn visitors_use_a_lent_key_within_their_budgets_and_never_see_it() -> Result<()>
         "invite create --set require= --starter starter.yaml class \
          --upstream name=api,url={url},secret=key,allow=/v1/*,requests=1"
     ))?;
-    let invitation = Invitation::at(&link.ok()?)?;
+    let link = link.ok()?;
+    let invitation = Invitation::at(&link)?;
+    let (address, _) = link.split_once("/invite#").unwrap_or_default();
     let get = |name: &str, path: &str| through_app(port, name, path);
     for name in ["ann", "bob"] {
         let token = invitation.credential()?;
         ensure!(invitation.accept(name, &token)?.status == 200);
         wait_for("a refused path", || get(name, "other"), |body| body.starts_with("403"))?;
+        let session = Visitor::enter(&format!("{address}/#{token}"))?;
+        let lent = || session.ask("GET", &format!("/api/visitors/upstreams?stack={name}"), "");
+        assert_eq!(lent()?.json()?[0]["left"], 1);
         assert_eq!(get(name, "v1/a")?, "200: Bearer ********* a");
+        assert_eq!(lent()?.json()?[0]["left"], 0);
+        ensure!(!lent()?.body.contains("host.docker.internal"));
         let spent = get(name, "v1/a")?;
         ensure!(spent.starts_with("429") && spent.contains("your budget of 1"), "{spent}");
         let own =

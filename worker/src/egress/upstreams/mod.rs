@@ -20,7 +20,7 @@ use skep_api::{
 };
 use skep_runtime::{
     Connection, Inbox, Listener, Network, NetworkError, Output, OutputStream, Pipe, Plan, Server,
-    ServerConnector,
+    ServerConnector, upstream_addresses,
 };
 use skep_worker_core::WantedSet;
 use tokio::sync::Semaphore;
@@ -139,12 +139,8 @@ impl TaskUpstreams {
 
     /// The index of the upstream with this address.
     fn index_of(&self, ip: IpAddr) -> Option<usize> {
-        addresses().take(self.entries.lock().len()).position(|address| address == ip)
+        upstream_addresses().take(self.entries.lock().len()).position(|address| address == ip)
     }
-}
-
-fn addresses() -> impl Iterator<Item = IpAddr> {
-    (1..u8::MAX).map(|last| Ipv4Addr::new(169, 254, 4, last).into())
 }
 
 #[skep_async_impl::async_impl]
@@ -153,7 +149,7 @@ impl Network for WithUpstreams {
         let wanted = name.strip_suffix('.').unwrap_or(name);
         let index =
             self.upstreams.entries.lock().iter().position(|it| it.0.eq_ignore_ascii_case(wanted));
-        match index.and_then(|index| addresses().nth(index)) {
+        match index.and_then(|index| upstream_addresses().nth(index)) {
             Some(address) => Ok(vec![address]),
             None => self.network.resolve(name).await,
         }

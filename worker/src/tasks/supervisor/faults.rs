@@ -24,6 +24,7 @@ impl<E: Engine> Supervisor<E> {
         }
         self.early_sample_at = None;
         let (mut report, mut changed) = (pb::ReportFaultsRequest::default(), Vec::new());
+        let mut written = pb::WrittenFiles::default();
         for (id, entry) in &mut self.tasks {
             let (Some(running), Some(task)) = (&entry.running, self.wanted.task(*id)) else {
                 continue;
@@ -40,6 +41,9 @@ impl<E: Engine> Supervisor<E> {
             }
             if entry.has_written_layer {
                 report.written_layers.push(id.to_string());
+                let mut row = pb::TaskFiles::default();
+                (row.task, row.paths) = (id.to_string(), running.written_files());
+                written.tasks.push(row);
             }
             if entry.has_baseline_code {
                 report.baseline_tasks.push(id.to_string());
@@ -63,6 +67,8 @@ impl<E: Engine> Supervisor<E> {
         report.baseline_tasks.truncate(REPORTED_MAX);
         report.full_stores.truncate(REPORTED_MAX);
         self.parts.reports.set_faults(report);
+        written.tasks.truncate(REPORTED_MAX);
+        self.parts.reports.set_written_files(written);
         changed.into_iter().for_each(|id| self.advance(id));
     }
 }

@@ -11,6 +11,7 @@
 
 #![doc(hidden)]
 
+pub(super) mod balance;
 #[cfg(test)]
 mod tests;
 

@@ -60,7 +60,9 @@ impl Overlay {
         let _held = self.layer.exclude_measurements()?;
         self.create(state, &mut new, |state, path| {
             Ok(linkat(state.upper()?, &old.last.path, state.upper()?, path, AtFlags::empty())?)
-        })
+        })?;
+        self.note_file(&new.last);
+        Ok(())
     }
 
     /// Removes a directory with `REMOVEDIR`, and otherwise anything else.
@@ -81,6 +83,7 @@ impl Overlay {
         }
         state.hide(&walk.last);
         self.note_write(&walk.last);
+        self.layer.files.remove(&self.task_path(&walk.last));
         Ok(())
     }
 
@@ -118,6 +121,12 @@ impl Overlay {
             state.hide(&new.last);
         }
         self.note_write(&new.last);
+        if is_directory {
+            self.layer.files.move_directory(&self.task_path(&old.last), &self.task_path(&new.last));
+        } else {
+            self.layer.files.remove(&self.task_path(&old.last));
+            self.note_file(&new.last);
+        }
         Ok(())
     }
 
@@ -195,11 +204,21 @@ impl Overlay {
         self.copy_entry(state, walk.parents.last(), &mut walk.last, bytes)
     }
 
-    /// The interpreters' SQLite creates its locks even to read.
     pub(super) fn note_write(&self, place: &Place) {
-        if !place.path.rsplit('/').take(2).any(|name| name.ends_with("-locks")) {
+        if !is_database_lock(place) {
             self.layer.note_write();
         }
+    }
+
+    /// Remembers the path of a file that the task has written.
+    pub(super) fn note_file(&self, place: &Place) {
+        if !is_database_lock(place) {
+            self.layer.files.add(&self.task_path(place));
+        }
+    }
+
+    fn task_path(&self, place: &Place) -> String {
+        format!("{}{}", self.mounted_at, place.path.trim_start_matches('.'))
     }
 
     fn walk_to_new(&self, state: &mut State, path: &str) -> io::Result<Walk> {
@@ -354,4 +373,9 @@ fn is_beneath(path: &str, directory: &str) -> bool {
 fn is_volume_probe(path: &str) -> bool {
     let digits = path.rsplit_once("/.skep-").map_or("", |(_, digits)| digits);
     digits.len() == 16 && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
+/// The interpreters' SQLite creates its locks even to read.
+fn is_database_lock(place: &Place) -> bool {
+    place.path.rsplit('/').take(2).any(|name| name.ends_with("-locks"))
 }

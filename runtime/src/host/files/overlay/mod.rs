@@ -43,6 +43,8 @@ const STEPS_MAX: usize = 512;
 /// An image's directory with a task's changes.
 pub(crate) struct Overlay {
     pub(super) layer: Arc<WritableLayer>,
+    /// Its path in the task; empty for the root.
+    mounted_at: String,
     lower: Option<Arc<File>>,
     /// The paths that the task's tree has above it, parents first.
     covered: Vec<(String, Cover)>,
@@ -122,10 +124,12 @@ impl State {
 impl Overlay {
     pub(super) fn new(
         layer: Arc<WritableLayer>,
+        mounted_at: String,
         lower: Option<Arc<File>>,
         covered: Vec<(String, Cover)>,
     ) -> Arc<Self> {
-        Arc::new(Self { layer, lower, covered, state: RwLock::default(), open: Mutex::default() })
+        let (state, open) = Default::default();
+        Arc::new(Self { layer, mounted_at, lower, covered, state, open })
     }
 
     /// The directory that has the entry at `path`, and its path there.

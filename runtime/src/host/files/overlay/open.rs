@@ -65,6 +65,7 @@ impl Overlay {
                 open(state, &walk.last.path)?
             }
         };
+        self.note_file(&walk.last);
         walk.last.upper = Some(Metadata::of(file.as_fd())?);
         self.register(state, file, walk.last)
     }

@@ -31,6 +31,7 @@ struct Guest {
     files: Files,
     /// The file that it keeps open.
     held: Option<u32>,
+    layer: Option<Arc<WritableLayer>>,
 }
 
 fn image(path: &Path) {
@@ -52,7 +53,7 @@ fn runtime() -> tokio::runtime::Runtime {
 impl Guest {
     fn new(tree: Arc<Tree>) -> Self {
         let (wasi, table) = Default::default();
-        Self { wasi, table, files: Files::new(tree), held: None }
+        Self { wasi, table, files: Files::new(tree), held: None, layer: None }
     }
 
     fn on_layer(root: &Path, mut tree: Tree) -> Self {
@@ -60,9 +61,10 @@ impl Guest {
         let size = Bytes::mib(1);
         let space = Space::shared(root, DiskReserve::Bytes(Bytes(0))).unwrap();
         let space = space.of_subdirectory(root.join("layer"), size);
-        tree.set_layer(Some(WritableLayer::new(space, "layer".into(), size, Box::new(()))));
+        let layer = Some(WritableLayer::new(space, "layer".into(), size, Box::new(())));
+        tree.set_layer(layer.clone());
         let files = ImageFiles::open(&root.join("image"), Arc::new(())).unwrap();
-        Self::new(Arc::new(tree.with_image_files(Some(&files))))
+        Self { layer, ..Self::new(Arc::new(tree.with_image_files(Some(&files)))) }
     }
 
     async fn call(&mut self, call: &str, path: &str, other: &str) -> Result<String, ErrorCode> {
@@ -394,6 +396,30 @@ fn tasks_that_bind_a_database_alone_exclude_each_other() {
         ] {
             let result = tasks[task].call(call, &format!("b/db{suffix}"), "").await;
             assert_eq!(result.map(drop), expected, "{task} {call} {suffix}");
+        }
+    });
+}
+
+#[test]
+fn the_layer_names_the_files_that_it_still_has() {
+    let host = tempfile::tempdir().unwrap();
+    let mut guest = Guest::on_layer(host.path(), Tree::new(Vec::new(), Vec::new(), "/").unwrap());
+    runtime().block_on(async {
+        for (call, path, other, expected) in [
+            ("read", "c", "", ""),
+            ("mkdir", "d", "", ""),
+            ("write", "d/.new", "1", "/d/.new"),
+            ("patch", "c", "1", "/d/.new /c"),
+            ("rename", "d/.new", "c", "/c"),
+            ("rename", "c", "d/x", "/d/x"),
+            ("rename", "d", "e", "/e/x"),
+            ("unlink", "e/x", "", ""),
+            ("mkdir", "db-locks", "", ""),
+            ("write", "db-locks/0", "", ""),
+        ] {
+            guest.call(call, path, other).await.unwrap();
+            let named = guest.layer.as_ref().unwrap().files.first();
+            assert_eq!(named.join(" "), expected, "{call} {path}");
         }
     });
 }

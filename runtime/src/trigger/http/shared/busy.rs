@@ -19,6 +19,7 @@ use super::Registration;
 use super::members::{Members, Observed, process};
 use super::queue::Status;
 use crate::host::http::{LastYield, Outbox, OutgoingBodies, Trace};
+use crate::host::sockets::UpstreamWaits;
 use crate::host::state::State;
 use crate::limits::executor::defer;
 use crate::limits::memory::Charge;
@@ -161,14 +162,14 @@ pub(super) async fn serve_as_worker(
     let Some(process) = &store.data().process else {
         return Outcome::Failed("the app's workers differ: one is not a server".to_owned());
     };
-    let departures = process.departures.clone();
+    let (departures, waits) = (process.departures.clone(), store.data().upstream_waits.clone());
     let busy = Busy::new(registration, store, handle, Members::of_worker(stall_timeout), *usage);
     let ended = {
         let run = pin!(busy.run(store, None));
         tokio::select! {
             biased;
             ended = contain_async(run) => Ok(ended),
-            fault = busy.watch_worker(departures) => Err(fault),
+            fault = busy.watch_worker(departures, &waits) => Err(fault),
         }
     };
     let outcome = match ended {
@@ -447,7 +448,11 @@ impl Busy<'_> {
     }
 
     /// Tells a worker which clients have left. Ends with the reason if it has stalled for too long.
-    async fn watch_worker(&self, departures: tokio::sync::mpsc::Sender<u64>) -> String {
+    async fn watch_worker(
+        &self,
+        departures: tokio::sync::mpsc::Sender<u64>,
+        waits: &UpstreamWaits,
+    ) -> String {
         let target = self.registration.component.target();
         let (mut last_front, mut last_turns, mut last_newest) = (None, 0, Undelivered::new());
         loop {
@@ -460,7 +465,9 @@ impl Busy<'_> {
                 (last_turns, last_newest) = (progress.turns, progress.newest.clone());
                 let is_queue_stuck = front.is_some() && front == last_front;
                 let computing = progress.computing;
-                let observed = process::Observed { is_stalled, computing, is_queue_stuck };
+                let awaits_upstream = waits.is_waiting();
+                let observed =
+                    process::Observed { is_stalled, awaits_upstream, computing, is_queue_stuck };
                 progress.members.check_worker(observed)
             };
             last_front = front;

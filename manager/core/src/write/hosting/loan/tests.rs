@@ -84,6 +84,20 @@ fn a_visitor_spends_its_own_budget_and_stays_in_the_total_after_its_removal() {
 }
 
 #[test]
+fn a_visitor_is_shown_what_is_left_of_its_budget_or_else_of_the_total() {
+    let swarm = &mut class();
+    let left = |swarm: &Cluster, visitor: &str| {
+        let balances = Loan::balances(&swarm.view(), visitor);
+        Vec::from_iter(balances.iter().map(|it| (it.left, it.budget, it.is_limited_by_total)))
+    };
+    expect(swarm, "ann", "sent");
+    assert_eq!([left(swarm, "ann"), left(swarm, "bob")], [[(1, 2, false)], [(2, 2, false)]]);
+    expect(swarm, "ann", "sent");
+    assert_eq!([left(swarm, "ann"), left(swarm, "bob")], [[(0, 2, false)], [(1, 2, true)]]);
+    assert!(left(swarm, "eve").is_empty());
+}
+
+#[test]
 fn a_node_of_an_earlier_release_gets_no_key_and_spends_nothing() {
     let swarm = class();
     let view = swarm.view();

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | a client leaves | the guest is told; if it does not respond, the request's slot is freed after a while |
 //! | a client stops reading | its response fails, and the guest is told |
+//! | the worker blocks on an upstream | it has not stalled, for ten minutes; the log says if requests wait |
 //! | the worker stalls | the log says so |
 //! | it goes on for the timeout after a request has begun to wait or a client has left | the task ends |
 //! | the same, while it reads an upload | the upload fails |
@@ -18,12 +19,18 @@ use crate::trigger::http::request_log::RequestName;
 
 /// How long a stall lasts before the log mentions it.
 const SILENT_STALL_MAX: Duration = Duration::from_secs(10);
+/// How long a worker may block on upstreams without yielding. The SDKs for models wait as long.
+const UPSTREAM_WAIT_MAX: Duration = Duration::from_secs(600);
 
 pub(super) struct Worker {
     stall_timeout: Option<Duration>,
     stalled: Duration,
     /// How much of the stall has passed since it first affected a client.
     harmful: Option<Duration>,
+    /// The time since it first blocked on an upstream, unless it has yielded since.
+    since_upstream: Option<Duration>,
+    /// Whether the log has said that requests wait for that.
+    has_reported_queue: bool,
     /// The requests whose clients have left since the last check.
     departures: Vec<u64>,
 }
@@ -32,6 +39,8 @@ pub(super) struct Worker {
 #[derive(Clone, Copy)]
 pub(in super::super) struct Observed<T> {
     pub(in super::super) is_stalled: bool,
+    /// Whether it is blocked on a connection to an upstream.
+    pub(in super::super) awaits_upstream: bool,
     pub(in super::super) computing: Option<T>,
     /// Whether requests were queued, and no worker took one.
     pub(in super::super) is_queue_stuck: bool,
@@ -53,6 +62,8 @@ impl<T: Copy + PartialEq> Members<T> {
             stall_timeout,
             stalled: Duration::ZERO,
             harmful: None,
+            since_upstream: None,
+            has_reported_queue: false,
             departures: Vec::new(),
         };
         Self { worker: Some(worker), ..Self::new(0) }
@@ -87,10 +98,23 @@ impl<T: Copy + PartialEq> Members<T> {
         verdict.departures = std::mem::take(&mut worker.departures);
         // A request that stalls the worker stays, so that it can be named.
         self.all.retain_mut(|member| member.check(observed.is_stalled, &mut verdict));
-        if observed.is_stalled {
+        let since = worker.since_upstream.or(observed.awaits_upstream.then_some(Duration::ZERO));
+        worker.since_upstream = since.filter(|_| observed.is_stalled).map(|it| it + CHECK_PERIOD);
+        worker.has_reported_queue &= observed.is_stalled;
+        let is_excused = observed.awaits_upstream
+            && worker.since_upstream.is_some_and(|it| it <= UPSTREAM_WAIT_MAX);
+        if observed.is_stalled && !is_excused {
             self.check_stall(&mut worker, observed, &mut verdict);
         } else {
             (worker.stalled, worker.harmful) = (Duration::ZERO, None);
+        }
+        if is_excused && observed.is_queue_stuck && !worker.has_reported_queue {
+            worker.has_reported_queue = true;
+            verdict.notice = Some(format!(
+                "requests are queued while the app waits for an upstream{}; a WSGI app can have \
+                 more `workers`, and any other app should `await` the call",
+                self.suspect(None)
+            ));
         }
         self.worker = Some(worker);
         verdict
@@ -177,8 +201,12 @@ mod tests {
     use super::*;
     use crate::trigger::http::delivery::Phase;
 
-    const CALM: Observed<u64> =
-        Observed { is_stalled: false, computing: None, is_queue_stuck: false };
+    const CALM: Observed<u64> = Observed {
+        is_stalled: false,
+        awaits_upstream: false,
+        computing: None,
+        is_queue_stuck: false,
+    };
     const STALLED: Observed<u64> = Observed { is_stalled: true, ..CALM };
 
     fn rig() -> Rig {
@@ -244,6 +272,24 @@ mod tests {
         }
         rig.members = Members::of_worker(None);
         assert_eq!(run(&mut rig, 1000, waiting).len(), 1);
+    }
+
+    #[test]
+    fn a_wait_for_an_upstream_is_not_a_stall_for_ten_minutes_but_what_follows_it_is() {
+        let mut rig = rig();
+        rig.add("/ask", Phase::CaughtUp);
+        let stalled = Observed { is_queue_stuck: true, ..STALLED };
+        let waiting = Observed { awaits_upstream: true, ..stalled };
+        let queued = "1 requests are queued while the app waits for an upstream (GET /ask)";
+        assert_eq!(run(&mut rig, 120, waiting), [queued]);
+        // A streamed response is read in between.
+        for _ in 0..50 {
+            assert!(run(&mut rig, 1, stalled).is_empty() && run(&mut rig, 1, waiting).is_empty());
+        }
+        let ended = |second: u32| format!("{second} the app did not yield for 30 s (GET /ask)");
+        assert_eq!(run(&mut rig, 100, stalled).pop(), Some(ended(30)));
+        run(&mut rig, 1, CALM);
+        assert_eq!(run(&mut rig, 1000, waiting).pop(), Some(ended(630)));
     }
 
     #[test]
