@@ -52,6 +52,20 @@ export async function inspect(page, name) {
   assert.deepEqual(violations.map(({ help, nodes }) => `${help}: ${nodes[0].html}`), []);
 }
 
+/** Follows a link of the navigation, which a narrow window shows only on request. */
+export async function navigate(page, name) {
+  const menu = page.getByRole("button", { name: "Menu" });
+  await page.locator(".bar").waitFor();
+  if (await menu.isVisible()) await menu.click();
+  await page.getByRole("navigation", { name: "Pages" }).getByRole("link", { name }).click();
+  await page.locator("#menu [aria-current]", { hasText: name }).waitFor({ state: "attached" });
+}
+
+export async function openTab(page, name) {
+  await page.getByRole("navigation", { name: "Tabs" }).getByRole("link", { name }).click();
+  await page.locator(".tabs [aria-current]", { hasText: name }).waitFor();
+}
+
 export async function upload(page, name, file) {
   await page.getByLabel("Component (.wasm)").setInputFiles(file);
   await page.getByLabel("Service name").fill(name);

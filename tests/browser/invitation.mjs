@@ -5,7 +5,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { get } from "node:https";
 
-import { inspect, launch, open, skep, until, upload } from "./harness.mjs";
+import { inspect, launch, navigate, open, openTab, skep, until, upload } from "./harness.mjs";
 
 const { LINK, WORKER, HANDLER, COMMAND, MARKER } = process.env;
 const { origin, port } = new URL(LINK);
@@ -77,6 +77,7 @@ await ann.getByLabel("Name", { exact: true }).fill("ann_key");
 await ann.getByLabel("Content", { exact: true }).fill(MARKER);
 await button(ann, "Create secret").click();
 await ann.getByRole("row", { name: "ann_key" }).waitFor();
+await navigate(ann, "Overview");
 await ann.getByRole("link", { name: "Change a variable" }).click();
 await ann.getByLabel("Value").fill("<b>ann</b>");
 await button(ann, "Add a secret").click();
@@ -118,6 +119,7 @@ await button(ann, "Back").click();
 await ann.setViewportSize({ width: 1360, height: 850 });
 
 console.log("the welcome lists the port of a service without a route");
+await navigate(ann, "Overview");
 skep("service create -d --name ann_port --label com.docker.stack.namespace=ann --replicas 0 -p 80 starter:1");
 await ann.locator(".apps a", { hasText: /^http:\/\/console\.demo\.test:2\d{4}/ }).waitFor();
 skep("service rm ann_port");
@@ -159,15 +161,19 @@ await ann.getByRole("row", { name: "ann/own" }).waitFor({ state: "detached" });
 console.log("a command that exits 0 is no problem, and its log has times");
 await go(ann, "#/upload");
 await upload(ann, "once", marked(COMMAND));
+await ann.getByRole("link", { name: "Logs and details" }).waitFor();
+await navigate(ann, "Overview");
 await service(ann, "once").getByText("finished").waitFor();
 await ann.locator("h1", { hasText: "Everything is running or finished" }).waitFor();
 await service(ann, "once").click();
+await openTab(ann, "Logs");
 const ends = (page) => page.locator(".lines p", { hasText: /^\d\d:\d\d:\d\d.*ends with 0/ });
 await ends(ann).waitFor();
 
 console.log("over HTTP/1.1, four tabs load and follow");
 const admin = await open(browser, skep("ui --local"), { viewport: { width: 1360, height: 850 } });
 await service(admin, "once").click();
+await openTab(admin, "Logs");
 const tabs = [admin];
 while (tabs.length < 4) {
   tabs.push(await admin.context().newPage());
@@ -199,8 +205,11 @@ await confirm(host, "Remove bob", "Remove tenant");
 await said(host, "Removed tenant bob");
 
 console.log("the visitor removes its stack, and the demo expires");
+await navigate(ann, "Overview");
 await ann.getByRole("link", { name: "ann Manage" }).click();
 await confirm(ann, "Remove ann", "Remove stack");
+await said(ann, "Removed stack ann");
+await ann.getByRole("heading", { name: "Welcome, ann" }).waitFor();
 await service(ann, "web").waitFor({ state: "detached" });
 await go(ann, "#/upload");
 await upload(ann, "last", marked(HANDLER));

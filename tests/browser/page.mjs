@@ -8,7 +8,7 @@ import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
 
-import { forbidSecretsInUrls } from "./harness.mjs";
+import { forbidSecretsInUrls, navigate, openTab } from "./harness.mjs";
 
 const { PACKAGES, SHOTS, SAMPLE, TODO_PORT, DESK_URL, PHONE_URL, VIEWER_URL, SKEP } = process.env;
 /** A daemon that is in no swarm yet. */
@@ -54,6 +54,7 @@ async function look(page, name) {
 
 const headline = (page, text) => page.locator("h1", { hasText: text }).waitFor();
 const file = (name, buffer) => ({ name, mimeType: "text/plain", buffer });
+const overview = () => navigate(desk, "Overview");
 const step = (what) => console.log(what);
 
 const desk = await open(DESK_URL, { viewport: { width: 1360, height: 850 }, colorScheme: "light" });
@@ -85,36 +86,43 @@ await headline(desk, "Everything is running");
 
 step("logs follow");
 await desk.locator(".service", { hasText: "todo-db" }).click();
+await openTab(desk, "Logs");
 await desk.locator(".lines", { hasText: "listens on port" }).waitFor();
 await look(desk, "logs");
 
 step("an update is seen as it happens, and rolled back");
-await desk.keyboard.press("Escape");
+await overview();
 await desk.locator(".service", { hasText: "web" }).first().click();
-await desk.getByText("Scale, update or roll back").click();
+await openTab(desk, "Settings");
 await desk.getByLabel("Image", { exact: true }).fill("todo-web:1.1");
 await desk.locator(".command", { hasText: "skep service update --image todo-web:1.1 todo_web" }).waitFor();
 await desk.getByRole("button", { name: "Update image" }).click();
 await desk.locator(".facts", { hasText: "todo-web:1.1" }).waitFor();
+await overview();
 await desk.locator(".events", { hasText: "changed its image from todo-web:1.0 to todo-web:1.1" }).waitFor();
 await headline(desk, "Everything is running");
-await desk.getByRole("button", { name: "Roll back" }).click();
-await desk.locator(".facts", { hasText: "todo-web:1.0" }).waitFor();
+await desk.goBack();
+await openTab(desk, "History");
+await desk.getByRole("row", { name: /todo-web:1.1.*image.*current/ }).waitFor();
+await look(desk, "versions");
+await desk.getByRole("button", { name: "Roll back to version 0" }).click();
+await desk.getByRole("button", { name: "Roll back", exact: true }).click();
+await desk.getByRole("row", { name: /todo-web:1.0.*current/ }).waitFor();
+await overview();
 await headline(desk, "Everything is running");
 
 step("a stack's history shows what changed, and returns to a revision");
-await desk.keyboard.press("Escape");
 await desk.locator('a[href="#/stack/todo"]').first().click();
-const revisions = desk.getByRole("list", { name: "Revisions" }).getByRole("listitem");
+const revisions = desk.getByRole("table", { name: "Revisions" }).locator("tbody tr");
 await revisions.nth(1).getByText("Changes to todo_web").click();
 await revisions.nth(1).locator("ins", { hasText: "todo-web:1.1" }).waitFor();
 await look(desk, "history");
 await revisions.nth(1).getByRole("button", { name: /^Roll back to/ }).click();
 await desk.getByRole("button", { name: "Roll back", exact: true }).click();
 await desk.locator("#said", { hasText: "Rolling todo back to" }).waitFor();
-await revisions.first().locator("strong", { hasText: "Roll back to" }).waitFor();
+await revisions.first().getByText("Roll back to").waitFor();
 skep("stack", "rollback", "todo");
-await desk.keyboard.press("Escape");
+await overview();
 await headline(desk, "Everything is running");
 
 step("a config is typed over, a secret is typed and then taken from a file, and their services have them");
@@ -149,12 +157,15 @@ skep("service", "scale", "todo_todo-db=1");
 expect(await told(), "todo-db 1.0");
 
 step("a service is scaled");
+await overview();
 await desk.locator(".service", { hasText: "web" }).first().click();
-await desk.getByText("Scale, update or roll back").click();
 await desk.getByLabel("Replicas").fill("4");
 await desk.getByRole("button", { name: "Scale to 4" }).click();
-await desk.locator(".service", { hasText: "4/4" }).waitFor();
+await desk.locator(".lead", { hasText: "4 of 4 running" }).waitFor();
 await look(desk, "service");
+await navigate(desk, "Services");
+await look(desk, "services");
+await overview();
 
 step("a phone comes in with a code that was typed");
 const [address, code] = PHONE_URL.split("/#");
@@ -169,8 +180,8 @@ await look(phone, "phone");
 
 step("a drained node gives up its tasks, and takes them again");
 await phone.locator(".hive h3 a").first().click();
-await phone.getByText("Drain or demote").click();
 await phone.getByRole("button", { name: "Drain" }).click();
+await phone.getByRole("button", { name: "Drain node" }).click();
 await desk.locator(".hive.waiting .cell").first().waitFor();
 await look(desk, "drained");
 await phone.getByRole("button", { name: "Activate" }).click();
@@ -180,9 +191,11 @@ step("who may only look is offered nothing else, and sees nothing once that is t
 const viewer = await open(VIEWER_URL, { viewport: { width: 1360, height: 850 } });
 await headline(viewer, "Everything is running");
 await viewer.locator(".service", { hasText: "web" }).first().click();
-await viewer.locator(".facts", { hasText: "todo-web:1.0" }).waitFor();
-for (const offer of ["Deploy", "Scale, update or roll back"]) {
-  if (await viewer.getByText(offer, { exact: true }).count() > 0) problems.push(`a viewer is offered: ${offer}`);
+for (const tab of ["Tasks", "Settings", "History"]) {
+  await openTab(viewer, tab);
+  await viewer.getByText("todo-web:1.0").first().waitFor();
+  const offers = await viewer.locator("main :is(button:not(th *), .button), .bar .button").allTextContents();
+  if (offers.length > 0) problems.push(`a viewer is offered: ${offers}`);
 }
 skep("access", "rm", "viewer");
 await viewer.getByLabel("Code").waitFor();
@@ -201,6 +214,9 @@ await look(desk, "death");
 await desk.locator(".hive:not([data-state=down]) .cell[data-is=running]").nth(8).waitFor();
 await desk.locator(".service", { hasText: "8/8" }).waitFor();
 await headline(desk, "other is down");
+await navigate(desk, "Nodes");
+await desk.getByRole("row", { name: /other.*down.*(ago|just now)/ }).waitFor();
+await look(desk, "nodes");
 
 step("networks, configs and secrets are shown, and no secret's content");
 await desk.getByRole("link", { name: "Networks" }).click();

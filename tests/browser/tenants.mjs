@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { get } from "node:http";
 
-import { inspect, launch, open, skep, until, upload } from "./harness.mjs";
+import { inspect, launch, navigate, open, skep, until, upload } from "./harness.mjs";
 
 const { COMPONENT, PORT } = process.env;
 const browser = await launch();
@@ -61,19 +61,18 @@ await visit(ann, "ann.localhost");
 console.log("the administrator sees every tenant, and why a route fails");
 skep('service create -d --name other --replicas 0 --label skep.routes=[{"host":"other.test","tls":"acme"}] ann/web:latest');
 await admin.getByRole("link", { name: "Routes" }).click();
-await admin.locator(".rows li", { hasText: "other.test" }).getByText("ACME is off").waitFor();
-await admin.locator(".rows li", { hasText: "ann.localhost" }).getByText("Local CA certificate").waitFor();
+await admin.getByRole("row", { name: "other.test" }).getByText("ACME is off").waitFor();
+await admin.getByRole("row", { name: "ann.localhost" }).getByText("Local CA certificate").waitFor();
 await inspect(admin, "routes");
 await admin.getByRole("link", { name: "Tenants" }).click();
-await admin.locator(".rows li", { hasText: "ann" }).getByText("2 of 10").waitFor();
-await admin.locator(".rows li", { hasText: "bob" }).getByRole("meter", { name: "Memory in use" }).waitFor();
+await admin.getByRole("row", { name: "ann" }).getByText("2 of 10").waitFor();
+await admin.getByRole("row", { name: "bob" }).getByRole("cell", { name: /^0 of 256 MiB/ }).first().getByRole("meter", { name: "Memory in use" }).waitFor();
 await inspect(admin, "tenants");
 
 console.log("the tenant sees only its own");
 for (const [view, text] of [["Routes", "Local CA certificate"], ["Quotas", "2 of 10"]]) {
-  await ann.getByRole("link", { name: "Close" }).click();
-  await ann.getByRole("link", { name: view }).click();
-  await ann.getByText(text).first().waitFor();
+  await navigate(ann, view);
+  await ann.getByText(text).first().waitFor({ state: "attached" });
   assert.doesNotMatch(await ann.locator("body").innerText(), /\b(bob|other)\b/);
 }
 await inspect(ann, "quotas");
@@ -108,6 +107,6 @@ await draft();
 const tab = await ann.context().newPage();
 await tab.goto(skep("ui"));
 await tab.getByRole("dialog").getByRole("button", { name: "Sign in" }).click();
-await ann.getByRole("link", { name: "Tenants" }).waitFor();
+await ann.getByRole("link", { name: "Tenants", includeHidden: true }).waitFor({ state: "attached" });
 await draft();
 await browser.close();

@@ -150,7 +150,7 @@ await join(bob, "bob");
 await button(bob, "Copy into bob_web").click();
 await bob.getByText("Your app now runs the copy").waitFor();
 await inspect(bob, "remix");
-await bob.locator(".sheet").getByRole("link", { name: "Edit the code" }).click();
+await bob.locator(".page").getByRole("link", { name: "Edit the code" }).click();
 await shows(bob, /Precious/);
 await shows(bob, "Hello from bob");
 

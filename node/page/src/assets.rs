@@ -48,8 +48,24 @@ const ASSETS: &[Asset] = &[
     ("/records/date.js", SCRIPT, include_str!("../web/records/date.js")),
     ("/records/pages.js", SCRIPT, include_str!("../web/records/pages.js")),
     ("/records/style.css", "text/css; charset=utf-8", include_str!("../web/records/style.css")),
+    ("/pages/edit.js", SCRIPT, include_str!("../web/pages/edit.js")),
+    ("/pages/graph.js", SCRIPT, include_str!("../web/pages/graph.js")),
+    ("/pages/nodes.js", SCRIPT, include_str!("../web/pages/nodes.js")),
+    ("/pages/password.js", SCRIPT, include_str!("../web/pages/password.js")),
+    ("/pages/revisions.js", SCRIPT, include_str!("../web/pages/revisions.js")),
+    ("/pages/rollout.js", SCRIPT, include_str!("../web/pages/rollout.js")),
+    ("/pages/routes.js", SCRIPT, include_str!("../web/pages/routes.js")),
+    ("/pages/service.js", SCRIPT, include_str!("../web/pages/service.js")),
+    ("/pages/services.js", SCRIPT, include_str!("../web/pages/services.js")),
+    ("/pages/stacks.js", SCRIPT, include_str!("../web/pages/stacks.js")),
+    ("/pages/stores.js", SCRIPT, include_str!("../web/pages/stores.js")),
+    ("/pages/tasks.js", SCRIPT, include_str!("../web/pages/tasks.js")),
+    ("/pages/tenant-admin.js", SCRIPT, include_str!("../web/pages/tenant-admin.js")),
+    ("/pages/tenants.js", SCRIPT, include_str!("../web/pages/tenants.js")),
+    ("/pages/usage.js", SCRIPT, include_str!("../web/pages/usage.js")),
     ("/main.js", SCRIPT, include_str!("../web/main.js")),
     ("/drafts.js", SCRIPT, include_str!("../web/drafts.js")),
+    ("/parts.js", SCRIPT, include_str!("../web/parts.js")),
     ("/table.js", SCRIPT, include_str!("../web/table.js")),
     ("/dom.js", SCRIPT, include_str!("../web/dom.js")),
     ("/swarm.js", SCRIPT, include_str!("../web/swarm.js")),
@@ -58,10 +74,7 @@ const ASSETS: &[Asset] = &[
     ("/ask.js", SCRIPT, include_str!("../web/ask.js")),
     ("/acts.js", SCRIPT, include_str!("../web/acts.js")),
     ("/deploy.js", SCRIPT, include_str!("../web/deploy.js")),
-    ("/detail.js", SCRIPT, include_str!("../web/detail.js")),
     ("/things.js", SCRIPT, include_str!("../web/things.js")),
-    ("/graph.js", SCRIPT, include_str!("../web/graph.js")),
-    ("/usage.js", SCRIPT, include_str!("../web/usage.js")),
     ("/session.js", SCRIPT, include_str!("../web/session.js")),
     ("/signout.js", SCRIPT, include_str!("../web/signout.js")),
     ("/poll.js", SCRIPT, include_str!("../web/poll.js")),
@@ -80,15 +93,8 @@ const ASSETS: &[Asset] = &[
     ("/download.js", SCRIPT, include_str!("../web/download.js")),
     ("/expiry.js", SCRIPT, include_str!("../web/expiry.js")),
     ("/remix.js", SCRIPT, include_str!("../web/remix.js")),
-    ("/edit.js", SCRIPT, include_str!("../web/edit.js")),
-    ("/password.js", SCRIPT, include_str!("../web/password.js")),
     ("/removal.js", SCRIPT, include_str!("../web/removal.js")),
-    ("/stacks.js", SCRIPT, include_str!("../web/stacks.js")),
-    ("/stores.js", SCRIPT, include_str!("../web/stores.js")),
-    ("/tenant-admin.js", SCRIPT, include_str!("../web/tenant-admin.js")),
     ("/secrets.js", SCRIPT, include_str!("../web/secrets.js")),
-    ("/revisions.js", SCRIPT, include_str!("../web/revisions.js")),
-    ("/rollout.js", SCRIPT, include_str!("../web/rollout.js")),
 ];
 
 pub(crate) fn router() -> Router {
@@ -127,7 +133,7 @@ mod tests {
     #[test]
     fn the_web_ui_is_small_and_names_no_other_host() {
         // The files in a directory load together, when their view is first opened.
-        for directory in ["", "/editor", "/class", "/records"] {
+        for directory in ["", "/pages", "/editor", "/class", "/records"] {
             let files = ASSETS.iter().filter(|it| it.0.rsplit_once('/').unwrap().0 == directory);
             let bytes: usize = files.map(|(_, _, content)| gzip(content).unwrap().len()).sum();
             assert!((1..=PAGE_BYTES_MAX).contains(&bytes), "{directory}/ has {bytes} bytes");

@@ -1,4 +1,4 @@
-// What can be done to a service, a node, a config or a secret, each beside the command that does the same.
+// Forms that change a service, a config or a secret, each beside the command that does the same.
 
 import { post, say } from "./ask.js";
 import { confirmedAct } from "./confirm.js";
@@ -9,52 +9,29 @@ import { image } from "./words.js";
 /** What is typed and not done yet, by the field's name. */
 const drafts = new Map();
 
-/** `changed` shows the page anew, for commands follow what is typed. */
-export function serviceActs(service, changed) {
-  if (!may("operator")) return null;
-  const { name, id } = service;
-  const replicas = field(`replicas ${id}`, service.replicas, changed);
-  const wanted = field(`image ${id}`, image(service.image), changed);
-  return section("Scale, update or roll back", [
-    service.replicas != null && act({
-      label: `Scale to ${replicas.value}`,
-      command: `skep service scale ${name}=${replicas.value}`,
-      idle: Number(replicas.value) === service.replicas || !/^\d+$/.test(replicas.value),
-      what: { act: "scale", service: id, replicas: Number(replicas.value) },
-      done: replicas.forget,
-    }, h("input", { type: "number", min: 0, "aria-label": "Replicas", ...replicas.props })),
-    !service.external && act({
-      label: "Update image",
-      command: `skep service update --image ${wanted.value} ${name}`,
-      idle: wanted.value === image(service.image) || !wanted.value,
-      what: { act: "image", service: id, image: wanted.value },
-      done: wanted.forget,
-    }, h("input", { type: "text", spellcheck: "false", "aria-label": "Image", ...wanted.props })),
-    service.previous && act({
-      label: "Roll back",
-      command: `skep service rollback ${name}`,
-      what: { act: "rollback", service: id },
-    }),
-  ]);
+/** `changed` renders again, because the command follows what is typed. */
+export function scaleAct({ id, name, replicas: now }, changed) {
+  const replicas = field(`replicas ${id}`, now, changed);
+  return may("operator") && now != null && act({
+    look: "act",
+    label: `Scale to ${replicas.value}`,
+    command: `skep service scale ${name}=${replicas.value}`,
+    idle: Number(replicas.value) === now || !/^\d+$/.test(replicas.value),
+    what: { act: "scale", service: id, replicas: Number(replicas.value) },
+    done: replicas.forget,
+  }, h("label", null, "Replicas", h("input", { type: "number", min: 0, ...replicas.props })));
 }
 
-export function nodeActs(node) {
-  if (!may("admin")) return null;
-  const { name, id } = node;
-  const turn = node.availability === "active" ? "drain" : "active";
-  const isManager = node.wanted_role === "manager";
-  return section(isManager ? "Drain or demote" : "Drain or promote", [
-    act({
-      label: turn === "drain" ? "Drain" : "Activate",
-      command: `skep node update --availability ${turn} ${name}`,
-      what: { act: "availability", node: id, to: turn },
-    }),
-    act({
-      label: isManager ? "Demote" : "Promote",
-      command: `skep node ${isManager ? "demote" : "promote"} ${name}`,
-      what: { act: "role", node: id, to: isManager ? "worker" : "manager" },
-    }),
-  ]);
+export function imageAct(service, changed) {
+  const wanted = field(`image ${service.id}`, image(service.image), changed);
+  return may("operator") && !service.external && act({
+    look: "act",
+    label: "Update image",
+    command: `skep service update --image ${wanted.value} ${service.name}`,
+    idle: wanted.value === image(service.image) || !wanted.value,
+    what: { act: "image", service: service.id, image: wanted.value },
+    done: wanted.forget,
+  }, h("label", null, "Image", h("input", { type: "text", spellcheck: "false", ...wanted.props })));
 }
 
 /** Another content for a config or a secret, in all services that use it: a file, or what is typed over `text`, which
@@ -73,8 +50,6 @@ export function rotateAct(kind, name, text) {
   h("label", null, text == null ? "A file with the new content" : "Or a file", h("input", { type: "file", name: "file" })),
   h("p", { class: "soft" }, "All services that use it will be updated."));
 }
-
-const section = (title, acts) => h("details", { key: "acts", class: "acts" }, h("summary", null, title), acts);
 
 function act({ label, command, idle, what, key = what.act, look, send = () => confirmedAct(what), done }, ...inputs) {
   const run = async (event) => {

@@ -18,8 +18,6 @@ export function confirmed({ title, text, action, items = [] }) {
     h("p", { class: "actions" },
       h("button", { type: "button", class: "quiet", autofocus: true, onclick: () => dialog.close() }, "Cancel"),
       h("button", { type: "button", class: "danger", onclick: () => dialog.close("yes") }, action)));
-  // Escape closes only the dialog, and not the view behind it.
-  dialog.onkeydown = (event) => event.stopPropagation();
   document.body.append(dialog);
   dialog.showModal();
   return new Promise((resolve) => {

@@ -14,7 +14,7 @@ const SAMPLE = `services:
 const form = { stack: "", compose: "", files: {}, told: null, refused: null, busy: false };
 let changed = () => {};
 
-/** What the sheet shows for `#/deploy`. */
+/** The title and content of `#/deploy`. */
 export function deploy(show) {
   changed = show;
   const { stack, compose, files, told, refused, busy } = form;
@@ -39,7 +39,7 @@ function differences({ actions, warnings }) {
   const signs = { Creating: "+", Updating: "~", Removing: "−" };
   const lines = actions.filter((action) => action.verb !== "Updating" || action.changes.length > 0);
   return h("section", { key: "told", class: "differences", "aria-labelledby": "differences" },
-    h("h3", { id: "differences" }, lines.length > 0 ? "Planned changes" : "Nothing will change"),
+    h("h2", { id: "differences" }, lines.length > 0 ? "Planned changes" : "Nothing will change"),
     h("ul", null, lines.map(({ verb, kind, name, changes }) =>
       h("li", { "data-verb": verb }, h("span", { class: "sign", "aria-label": verb }, signs[verb] ?? "·"),
         ` ${kind} `, h("strong", null, name), changes.length > 0 && h("span", { class: "soft" }, ` ${changes.join(", ")}`)))),

@@ -2,7 +2,7 @@
 
 const SVG = "http://www.w3.org/2000/svg";
 
-/** An element. Without a `key` it is known again by its place among others of its tag. */
+/** An element. Without a `key` it is known again by its place among the others of its tag that have none. */
 export function h(tag, props, ...children) {
   return { tag, props: props ?? {}, key: props?.key, children: flat(children) };
 }
@@ -44,9 +44,10 @@ function fit(parent, before, after) {
 function named(nodes) {
   const seen = {};
   return nodes.map((node) => {
+    if (node.key != null) return [node.key, node];
     const tag = node.tag ?? "text";
     seen[tag] = (seen[tag] ?? 0) + 1;
-    return [node.key ?? `${tag} ${seen[tag]}`, node];
+    return [`${tag} ${seen[tag]}`, node];
   });
 }
 

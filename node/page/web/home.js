@@ -1,8 +1,7 @@
 // The swarm at a glance: is all well, why not, where is what, and what happened.
 
 import { h } from "./dom.js";
-import { stackLink, stackNames } from "./stacks.js";
-import { byName, link, may, sorted, swarm, tasksBy } from "./swarm.js";
+import { byName, link, may, sorted, stackNames, swarm, tasksBy } from "./swarm.js";
 import { visitorWelcome } from "./visitor.js";
 import { ago, bytes, count, health, hue, image, isOld, isThere, plural, taskIs, taskName, told, verdict } from "./words.js";
 
@@ -32,7 +31,7 @@ export function home(changed) {
     h("div", { class: visitor ? "top own" : "top" },
       visitor,
       h("header", { class: "verdict", "data-is": is },
-        h("h1", null, sentence),
+        h("h1", { id: "title", tabindex: -1 }, sentence),
         h("p", null, counts.join(" · "))),
       !visitor && services.length === 0 && may("operator") && welcome(),
       isLong && filterField(changed),
@@ -81,7 +80,7 @@ function stacks(services) {
   for (const name of stackNames()) if (!groups.has(name) && matches(name)) groups.set(name, []);
   return [...groups].sort(([a], [b]) => a.localeCompare(b)).map(([stack, members]) =>
     h("div", { key: stack, class: "stack" },
-      stack && h("h3", null, stackLink(stack)),
+      stack && h("h3", null, h("a", { href: `#/stack/${encodeURIComponent(stack)}` }, stack, h("span", { class: "more" }, " Manage"))),
       h("ul", null, members.map((service) => h("li", { key: service.id }, serviceRow(service))))));
 }
 

@@ -4,22 +4,16 @@ import { signedInAs } from "./account.js";
 import { post, say } from "./ask.js";
 import { confirmed } from "./confirm.js";
 import { deploy } from "./deploy.js";
-import { detail } from "./detail.js";
 import { h, render } from "./dom.js";
-import { edit } from "./edit.js";
 import { home } from "./home.js";
-import { graph } from "./graph.js";
 import { invitation, isInvitation } from "./invite.js";
-import { navigation } from "./navigation.js";
+import { menuButton, navigation } from "./navigation.js";
+import { notFound } from "./parts.js";
 import { problems } from "./problems.js";
 import { postponeRemix, remix, resumeRemix } from "./remix.js";
-import { routes } from "./routes.js";
 import { closing, hasSession, restart } from "./session.js";
 import { signOutButton } from "./signout.js";
-import { stack } from "./stacks.js";
-import { stores } from "./stores.js";
 import { connect, isSignedIn, link, may } from "./swarm.js";
-import { tenants } from "./tenants.js";
 import { things } from "./things.js";
 import { upload } from "./upload.js";
 import { editorAddress, endedVisit, keepTypedVisit, keepVisit, resumeVisit, visit } from "./visitor.js";
@@ -27,17 +21,31 @@ import { editorAddress, endedVisit, keepTypedVisit, keepVisit, resumeVisit, visi
 const app = document.getElementById("app");
 let refusal = null;
 
-/** `#/service/ID` */
 const place = () => location.hash.split("/").slice(1);
 const codeInAddress = () => /^#([a-z0-9]{10})$/.exec(location.hash)?.[1];
 
-/** What the address can ask for besides an object. */
-const sheets = {
+/**
+ * The pages, by the first part of `#/KIND/ID/TAB`. Each returns `[title, content, { parent, status, actions }]`.
+ * `parent` is the text and address of a link upwards, and the last element is optional.
+ */
+const PAGES = new Map(Object.entries({
   deploy: () => deploy(soon),
   upload: () => upload(soon),
+  remix: (id) => remix(id, soon),
   problems: () => problems(soon),
-  routes: () => routes(soon),
-  networks: graph,
+  services: () => load("./pages/services.js")?.services(soon),
+  service: (id, tab) => load("./pages/service.js")?.service(id, tab, soon),
+  edit: (id) => load("./pages/edit.js")?.edit(id, soon),
+  stacks: () => load("./pages/stacks.js")?.stacks(soon),
+  stack: (id) => load("./pages/stacks.js")?.stack(id, soon),
+  tasks: () => load("./pages/tasks.js")?.tasks(soon),
+  task: (id, tab) => load("./pages/tasks.js")?.task(id, tab),
+  nodes: () => load("./pages/nodes.js")?.nodes(soon),
+  node: (id) => load("./pages/nodes.js")?.node(id, soon),
+  routes: () => load("./pages/routes.js")?.routes(soon),
+  networks: () => load("./pages/graph.js")?.graph(soon),
+  stores: (id) => load("./pages/stores.js")?.stores(id, soon),
+  tenants: (id) => load("./pages/tenants.js")?.tenants(id, soon),
   configs: () => things("configs", soon),
   secrets: () => things("secrets", soon),
   images: () => things("images", soon),
@@ -45,17 +53,19 @@ const sheets = {
   backups: () => things("backups", soon),
   tokens: () => things("tokens", soon),
   audit: () => things("audit", soon),
-};
+}));
 
-const sheetsWithId = new Map(Object.entries({ edit, remix, stack, stores, tenants }));
-
-/** The modules of the views that take the whole window, which load on first use. */
+/** The modules of the views that take the whole window. */
 const WINDOWS = new Map([["code", "./editor/view.js"], ["class", "./class/view.js"]]);
-const windows = new Map();
+const modules = new Map();
 
-function loadWindow(kind) {
-  windows.set(kind, null);
-  import(WINDOWS.get(kind)).then((loaded) => windows.set(kind, loaded.view), () => say("This view did not load. Reload the page.", "bad")).then(soon);
+/** A module that loads on first use, or null until it has. */
+function load(path) {
+  if (!modules.has(path)) {
+    modules.set(path, null);
+    import(path).then((loaded) => modules.set(path, loaded), () => say("This view did not load. Reload the page.", "bad")).then(soon);
+  }
+  return modules.get(path);
 }
 
 function show() {
@@ -63,33 +73,46 @@ function show() {
   if (link.state === "refused" && hasSession()) restart();
   if (closing()) return;
   if (link.state === "refused") return render(app, door());
-  const [kind, id] = place();
-  if (WINDOWS.has(kind) && !windows.has(kind)) loadWindow(kind);
-  if (windows.get(kind) && link.state !== "opening") return render(app, windows.get(kind)(id, soon));
-  const code = link.state !== "opening" && editorAddress(soon);
-  const sheet = link.state === "opening" || WINDOWS.has(kind) ? null : sheetsWithId.has(kind) ? sheetsWithId.get(kind)(id, soon) : id ? detail(kind, id, soon) : kind ? sheets[kind]?.() : null;
-  document.title = sheet ? `${sheet[0]} · Skep` : "Skep";
+  const [kind, id, tab] = place();
+  const isOpen = link.state !== "opening";
+  const whole = WINDOWS.has(kind) && load(WINDOWS.get(kind));
+  if (whole && isOpen) return render(app, whole.view(id, soon));
+  const found = isOpen && kind && !WINDOWS.has(kind) && (PAGES.get(kind) ?? (() => notFound("page")))(id, tab);
+  const isHome = isOpen && !kind;
+  document.title = found ? `${found[0]} · Skep` : "Skep";
   render(app,
     h("a", { class: "skip", href: "#main", onclick: skip }, "Skip to main content"),
-    h("header", { class: "bar" },
-      h("a", { class: "brand", href: "#/" }, h("img", { src: "/skep.svg", alt: "", width: 28, height: 28 }), "Skep"),
+    bar(isOpen),
+    h("div", { class: "stage" },
       navigation(kind, soon),
-      h("span", { class: "live", "data-is": link.state === "live" && !link.trouble ? "good" : "bad" },
-        { opening: "connecting", live: link.trouble ? "no response" : "live", lost: "reconnecting" }[link.state]),
-      code ? h("a", { class: "button", href: code }, "Edit") : may("operator") && [
-        h("a", { class: "button", href: "#/upload" }, "Upload"),
-        h("a", { class: "button", href: "#/deploy" }, "Deploy")],
-      link.state !== "opening" && signedInAs(soon),
-      signOutButton()),
-    link.trouble && h("p", { class: "trouble", role: "alert" }, link.trouble.message,
-      link.trouble.hint && h("span", null, ` ${link.trouble.hint}`)),
-    h("div", { class: sheet ? "stage beside" : "stage" },
-      h("main", { id: "main", tabindex: -1 }, link.state === "opening" ? h("h1", { class: "soft" }, "Loading …") : home(soon)),
-      sheet && h("aside", { key: `${kind}/${id}`, class: "sheet", "aria-labelledby": "title" },
-        h("header", null,
-          h("h2", { id: "title", tabindex: -1 }, sheet[0]),
-          h("a", { class: "close", href: "#/", "aria-label": "Close" }, "×")),
-        sheet[1])));
+      h("main", { key: `${kind}/${id}`, id: "main", class: isHome ? "home" : "page", tabindex: -1 },
+        link.trouble && h("p", { key: "trouble", class: "trouble", role: "alert" }, link.trouble.message, link.trouble.hint && ` ${link.trouble.hint}`),
+        isHome ? home(soon) : page(found || ["Loading …"]))));
+}
+
+function bar(isOpen) {
+  const code = isOpen && editorAddress(soon);
+  return h("header", { class: "bar" },
+    menuButton(soon),
+    h("a", { class: "brand", href: "#/" }, h("img", { src: "/skep.svg", alt: "", width: 26, height: 26 }), "Skep"),
+    h("span", { class: "live", "data-is": link.state === "live" && !link.trouble ? "good" : "bad" },
+      { opening: "connecting", live: link.trouble ? "no response" : "live", lost: "reconnecting" }[link.state]),
+    code ? h("a", { class: "button", href: code }, "Edit") : may("operator") && [
+      h("a", { class: "button quiet", href: "#/upload" }, "Upload"),
+      h("a", { class: "button", href: "#/deploy" }, "Deploy")],
+    isOpen && signedInAs(soon),
+    signOutButton());
+}
+
+function page([title, content, { parent, status, actions } = {}]) {
+  return [
+    h("header", { key: "header" },
+      h("div", null,
+        parent && h("a", { key: "parent", class: "parent", href: parent[1] }, parent[0]),
+        h("h1", { id: "title", tabindex: -1 }, title),
+        status && h("p", { class: "lead" }, status)),
+      actions),
+    content];
 }
 
 function skip(event) {
@@ -164,21 +187,22 @@ function soon() {
   });
 }
 
-let before = null;
+/** The scroll position at each address, for the browser's Back and Forward. */
+const positions = new Map();
+history.scrollRestoration = "manual";
 
-window.addEventListener("hashchange", () => {
+window.addEventListener("hashchange", ({ oldURL }) => {
   if (codeInAddress() || isInvitation()) return location.reload();
-  const isOpen = Boolean(place()[0]);
-  if (isOpen && !before) before = document.activeElement;
+  const from = new URL(oldURL).hash || "#/";
+  const isReturn = history.state === "seen";
+  history.replaceState("seen", "");
+  positions.set(from, scrollY);
   show();
-  if (isOpen) document.getElementById("title")?.focus();
-  else {
-    before?.focus();
-    before = null;
-  }
-});
-window.addEventListener("keydown", (event) => {
-  if (event.key === "Escape" && place()[0] && !WINDOWS.has(place()[0])) location.hash = "#/";
+  scrollTo(0, (isReturn && positions.get(location.hash || "#/")) || 0);
+  // A tab keeps the focus. After Back, the link that the user followed gets it.
+  if (document.activeElement.closest(".tabs")) return;
+  const followed = isReturn && document.querySelector(`main a[href="${CSS.escape(from)}"]`);
+  (followed || document.getElementById("title"))?.focus({ preventScroll: true });
 });
 window.addEventListener("posted", soon);
 // Times are told from now.
@@ -188,7 +212,7 @@ const code = codeInAddress();
 if (isInvitation()) {
   show();
 } else if (code) {
-  history.replaceState(null, "", "#/");
+  history.replaceState("seen", "", "#/");
   enterFromLink(code);
 } else {
   start();

@@ -1,11 +1,17 @@
-// The list of `skep problems`, and its link in the navigation.
+// The list of `skep problems`, and its count in the navigation.
 
-import { when } from "./account.js";
 import { h } from "./dom.js";
+import { alert, command, time } from "./parts.js";
 import { poll } from "./poll.js";
-import { link } from "./swarm.js";
+import { link, swarm } from "./swarm.js";
+import { table } from "./table.js";
 
 /** @typedef {{id: string, kind: string, object: string, cause: string, command: string, since: number}} Problem */
+
+/** The page of a problem's object, by the first word of its kind. @type {Record<string, "service" | "node" | undefined>} */
+const PAGES = {
+  replicas: "service", requests: "service", port: "service", trigger: "service", rollout: "service", job: "service", node: "node", disk: "node",
+};
 
 /**
  * @param {() => void} changed
@@ -14,31 +20,29 @@ import { link } from "./swarm.js";
  */
 const load = (changed, intervalMs) => poll("/api/problems", changed, intervalMs);
 
-/**
- * @param {boolean} isOpen
- * @param {() => void} changed
- */
-export function problemsLink(isOpen, changed) {
-  const count = link.state === "live" && !link.trouble && load(changed, 15000).value?.length;
-  return h("a", { href: "#/problems", "aria-current": isOpen && "page" }, count ? `Problems (${count})` : "Problems");
-}
+/** @param {() => void} changed */
+export const problemCount = (changed) => (link.state === "live" && !link.trouble && load(changed, 15000).value?.length) || 0;
 
 /** @param {() => void} changed */
 export function problems(changed) {
   const { value, error } = load(changed, 3000);
   return ["Problems", [
-    error && h("p", { class: "why", role: "alert" }, error),
-    !error && value?.length === 0 && h("p", null, "Nothing needs your attention."),
-    Boolean(value?.length) && h("ul", { class: "things rows", "aria-label": "Problems" }, value?.map(row)),
-    h("p", { class: "command" }, h("code", null, "skep problems")),
+    alert(error),
+    !(error && !value?.length) && table({
+      id: "problems", label: "Problems", rows: value, key: (row) => row.id, empty: "Nothing needs your attention.",
+      columns: [
+        { title: "Object", value: (row) => `${row.object} ${row.kind}`, cell: (row) => [object(row), h("small", null, row.kind)] },
+        { title: "Cause", text: (row) => row.cause, cell: (row) => [row.cause, h("small", null, h("code", null, row.command))] },
+        { title: "Since", kind: "time", wide: true, value: (row) => row.since, cell: (row) => time(row.since) },
+      ],
+    }, changed),
+    command("skep problems"),
   ]];
 }
 
-/** @param {Problem} problem */
-function row({ id, kind, object, cause, command, since }) {
-  return h("li", { key: id },
-    h("p", { class: "heading" }, h("strong", null, object), h("span", { class: "soft" }, kind)),
-    h("p", { class: "why" }, cause),
-    h("p", { class: "soft" }, `Started ${when(since)}`),
-    h("p", null, h("code", null, command)));
+/** A link to the service or node that a problem is about, or else the object's name. @param {Problem} problem */
+function object({ kind, object }) {
+  const page = PAGES[kind.split("-")[0]];
+  const row = page && [...swarm[page].values()].find(({ name }) => name === object);
+  return row ? h("a", { href: `#/${page}/${row.id}` }, object) : object;
 }

@@ -77,6 +77,9 @@ export function sorted(kind) {
   return [...swarm[kind].values()].sort(byName);
 }
 
+/** The names of all stacks. One whose services were removed may still have networks. */
+export const stackNames = () => [...new Set([...swarm.service.values(), ...swarm.network.values()].map((row) => row.stack).filter(Boolean))];
+
 export const byName = (a, b) => order.compare(a.name, b.name);
 
 const order = new Intl.Collator("en", { numeric: true });

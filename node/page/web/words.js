@@ -12,14 +12,22 @@ export function ago(at) {
   return `${Math.round(seconds / 86400)} days ago`;
 }
 
+/** `9.9 MiB` or `256 MiB`: only a number below ten has a decimal. */
 export function bytes(count) {
-  const steps = ["B", "KB", "MB", "GB", "TB"];
+  const steps = ["B", "KiB", "MiB", "GiB", "TiB"];
   let step = 0;
-  for (; count >= 1024 && step < steps.length - 1; step++) count /= 1024;
-  return `${count < 10 && step > 0 ? count.toFixed(1) : Math.round(count)} ${steps[step]}`;
+  for (; Math.round(count) >= 1024 && step < steps.length - 1; step++) count /= 1024;
+  return `${Number(count.toFixed(count < 10 ? 1 : 0))} ${steps[step]}`;
 }
 
-export const plural = (count, word) => `${count} ${word}${count === 1 ? "" : "s"}`;
+/** `9.9 of 256 MiB`, or `40 KiB of 256 MiB` if the units differ. */
+export function share(used, limit) {
+  const [part, whole] = [bytes(used), bytes(limit)];
+  const [number, unit] = part.split(" ");
+  return `${used === 0 || whole.endsWith(` ${unit}`) ? number : part} of ${whole}`;
+}
+
+export const plural = (count, word) => `${count.toLocaleString("en")} ${word}${count === 1 ? "" : "s"}`;
 
 /** A task's error without the words that every such error begins with. */
 export const cause = (error) => error.replace(/^task: (the app failed to load: )?/, "");

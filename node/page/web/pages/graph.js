@@ -1,9 +1,11 @@
 // Who may talk to whom, and how much they do: services, and the networks that they share.
 
-import { h } from "./dom.js";
-import { sorted, swarm } from "./swarm.js";
+import { h } from "../dom.js";
+import { command, panel, serviceLinks } from "../parts.js";
+import { sorted, swarm } from "../swarm.js";
+import { table } from "../table.js";
+import { hue, plural } from "../words.js";
 import { calls } from "./usage.js";
-import { hue, plural } from "./words.js";
 
 const WIDTH = 560;
 const ROW = 34;
@@ -12,10 +14,10 @@ const TALK_SHOWN = 20;
 /** A diagram of more services would push the list far down. */
 const UNFOLDED_MAX = 24;
 
-/** What the sheet shows for `#/networks`: services on one side, networks on the other, a line for each that
+/** The title and content of `#/networks`: services on one side, networks on the other, a line for each that
  * a service is on. Whoever a line leads to the same network may reach each other by name. The more a service
  * talked there in the last hour, the wider is its line. */
-export function graph() {
+export function graph(changed) {
   const networks = sorted("network").map((network) => ({ ...network, of: [], talk: [] }));
   const byId = new Map(networks.map((network) => [network.id, network]));
   const services = sorted("service").filter((service) => service.networks.length > 0);
@@ -25,19 +27,24 @@ export function graph() {
   const height = Math.max(services.length, used.length, 1) * ROW + 10;
   const y = (at, count) => ((at + 0.5) * height) / count;
   const places = new Map(services.map((service, at) => [service.id, y(at, services.length)]));
-  return ["Service connectivity", [
-    services.length === 0 && h("p", { class: "soft" }, "No service is on a network yet."),
+  return ["Networks", [
     services.length > 0 && folded(services.length, h("svg", { class: "graph", viewBox: `0 0 ${WIDTH} ${height}`, role: "img", "aria-label": "Services and their networks; also listed below" },
       used.flatMap((network, at) => network.of.map((service) => line(service, width(network, service), places.get(service.id), y(at, used.length)))),
       services.map((service) => h("text", { x: BETWEEN - 12, y: places.get(service.id) + 5, "text-anchor": "end" }, short(service.name))),
       used.map((network, at) => h("text", { x: WIDTH - BETWEEN + 12, y: y(at, used.length) + 5, class: "net" }, short(network.name))))),
-    h("ul", { class: "things" }, networks.map((network) => h("li", { key: network.id },
-      h("strong", null, network.name),
-      h("span", { class: "soft" }, [network.subnet, network.internal && "internal"].filter(Boolean).join(" · ")),
-      network.of.length > 0 && h("p", null, network.of.map((service, at) => [at > 0 && ", ", h("a", { href: `#/service/${service.id}` }, service.name)])),
-      network.talk.length > 0 && h("ul", { class: "talk" }, network.talk.slice(0, TALK_SHOWN).map(([from, to, count]) =>
-        h("li", { key: `${from} ${to}` }, `${swarm.service.get(from).name} → ${swarm.service.get(to).name}: ${plural(count, "call")} in the last hour`)))))),
-    h("p", { class: "command" }, h("code", null, "skep network ls")),
+    table({
+      id: "networks", label: "Networks", rows: networks, key: (row) => row.id, sort: "Name", empty: "No networks yet.",
+      columns: [
+        { title: "Name", value: (row) => row.name, cell: (row) => [row.name, row.internal && h("small", null, "internal")] },
+        { title: "Subnet", wide: true, value: (row) => row.subnet, cell: (row) => row.subnet },
+        { title: "Services", value: (row) => row.of.length, text: (row) => row.of.map(({ name }) => name).join(" "), cell: (row) => serviceLinks(row.of) },
+        {
+          title: "Calls in the last hour",
+          cell: ({ talk }) => talk.slice(0, TALK_SHOWN).map(([from, to, count]) => h("p", null, `${swarm.service.get(from).name} → ${swarm.service.get(to).name}: ${plural(count, "call")}`)),
+        },
+      ],
+    }, changed),
+    command("skep network ls"),
   ]];
 }
 
@@ -46,7 +53,7 @@ export function graph() {
  * @param {object} diagram
  */
 const folded = (count, diagram) =>
-  count <= UNFOLDED_MAX ? diagram : h("details", { class: "create" }, h("summary", null, `Diagram of ${count} services`), diagram);
+  count <= UNFOLDED_MAX ? panel("Which services can reach each other", diagram) : h("details", { key: "diagram", class: "create" }, h("summary", null, `Diagram of ${count} services`), diagram);
 
 /** The first network that two services share, which is the one that names lead to. */
 function talkOn(networks, from, to) {

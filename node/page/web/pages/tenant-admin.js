@@ -1,12 +1,12 @@
 // An administrator's forms: create, suspend, resume, extend and remove a tenant.
 
-import { copyable } from "./account.js";
-import { post } from "./ask.js";
-import { confirmed } from "./confirm.js";
-import { h } from "./dom.js";
-import { poll } from "./poll.js";
-import { perform, removeButton } from "./removal.js";
-import { may } from "./swarm.js";
+import { copyable } from "../account.js";
+import { post } from "../ask.js";
+import { confirmed } from "../confirm.js";
+import { h } from "../dom.js";
+import { poll } from "../poll.js";
+import { perform, removeButton } from "../removal.js";
+import { may } from "../swarm.js";
 
 const TEXT = { autocomplete: "off", autocapitalize: "none", spellcheck: "false" };
 const HOURS = { "1 hour": 1, "8 hours": 8, "1 day": 24, "7 days": 168, "30 days": 720 };
@@ -52,15 +52,23 @@ export function newTenant(changed) {
       form.warnings.map((warning) => h("p", { class: "soft" }, warning))));
 }
 
-/** @param {{name: string, state: string, expires: number | null}} tenant */
-export function tenantActions({ name, state, expires }) {
-  if (!may("admin")) return null;
-  /** @type {(success: string, change: object) => Promise<boolean>} */
-  const put = (success, change) => perform(success, () => post("/api/tenants", { name, ...change }));
+/** @type {(name: string, success: string, change: object) => Promise<boolean>} */
+const put = (name, success, change) => perform(success, () => post("/api/tenants", { name, ...change }));
+
+/** @param {{name: string, state: string}} tenant */
+export function tenantButtons({ name, state }) {
   const suspend = async () => {
     const text = "Its services stop and its users are signed out. Its data stays, and you can resume it.";
-    if (await confirmed({ title: `Suspend tenant ${name}?`, text, action: "Suspend tenant" })) put(`Suspended ${name}`, { suspended: true });
+    if (await confirmed({ title: `Suspend tenant ${name}?`, text, action: "Suspend tenant" })) put(name, `Suspended ${name}`, { suspended: true });
   };
+  return may("admin") && h("p", { class: "actions" },
+    state === "active" && h("button", { type: "button", class: "quiet", onclick: suspend }, "Suspend"),
+    state === "suspended" && h("button", { type: "button", class: "quiet", onclick: () => put(name, `Resumed ${name}`, { suspended: false }) }, "Resume"),
+    removeButton("tenant", name, { next: "#/tenants" }));
+}
+
+/** @param {{name: string, state: string, expires: number | null}} tenant */
+export function tenantExpiry({ name, state, expires }) {
   const isExpired = state === "expired";
   /** @param {SubmitEvent & {target: HTMLFormElement}} event */
   const onsubmit = (event) => {
@@ -68,17 +76,11 @@ export function tenantActions({ name, state, expires }) {
     const hours = Number(new FormData(event.target).get("hours"));
     // Neither form depends on this machine's clock.
     const next = hours === 0 ? "never" : expires && !isExpired ? new Date(expires + hours * 3600000).toISOString() : `${hours}h`;
-    put(`Changed the expiry of ${name}`, { settings: { expires: next }, ...(isExpired && { suspended: false }) });
+    put(name, `Changed the expiry of ${name}`, { settings: { expires: next }, ...(isExpired && { suspended: false }) });
   };
-  return [
-    h("p", { key: "actions", class: "actions" },
-      state === "active" && h("button", { type: "button", class: "quiet", onclick: suspend }, "Suspend"),
-      state === "suspended" && h("button", { type: "button", class: "quiet", onclick: () => put(`Resumed ${name}`, { suspended: false }) }, "Resume"),
-      removeButton("tenant", name, { next: "#/tenants" })),
-    h("form", { key: "extend", class: "inline", onsubmit },
-      h("label", null, expires ? "Extend by" : "Expire in", h("select", { name: "hours" },
-        Object.entries(HOURS).map(([text, value]) => h("option", { value }, text)),
-        expires && h("option", { value: "0" }, "no limit"))),
-      h("button", { class: "quiet" }, isExpired ? "Extend and resume" : expires ? "Extend" : "Set expiry")),
-  ];
+  return may("admin") && h("form", { key: "extend", class: "inline", onsubmit },
+    h("label", null, expires ? "Extend by" : "Expire in", h("select", { name: "hours" },
+      Object.entries(HOURS).map(([text, value]) => h("option", { value }, text)),
+      expires && h("option", { value: "0" }, "no limit"))),
+    h("button", { class: "quiet" }, isExpired ? "Extend and resume" : expires ? "Extend" : "Set expiry"));
 }

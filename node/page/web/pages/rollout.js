@@ -1,11 +1,12 @@
 // The progress of a service's update: its stages, how many nodes run each version, and which failed.
 
-import { post, say } from "./ask.js";
-import { confirmed } from "./confirm.js";
-import { h } from "./dom.js";
-import { poll } from "./poll.js";
-import { may } from "./swarm.js";
-import { image, plural } from "./words.js";
+import { post, say } from "../ask.js";
+import { confirmed } from "../confirm.js";
+import { h } from "../dom.js";
+import { badge, command, panel } from "../parts.js";
+import { poll } from "../poll.js";
+import { may } from "../swarm.js";
+import { image, plural } from "../words.js";
 
 /**
  * @typedef {{version: number, image: string, role: string, running: number, notRunning: number, offline: number}} Version
@@ -30,7 +31,7 @@ import { image, plural } from "./words.js";
  */
 export function rollout(service, changed) {
   if (!service.update || (service.update.state === "completed" && service.mode !== "global")) return null;
-  /** @type {import("./poll.js").Polled<Rollout>} */
+  /** @type {import("../poll.js").Polled<Rollout>} */
   const polled = poll(`/api/rollout?service=${service.id}`, changed, 2000);
   const status = polled.value;
   if (!status || status.state === "completed" || (status.state === "rollback_completed" && status.failed === 0)) return null;
@@ -41,18 +42,17 @@ export function rollout(service, changed) {
   };
   const { state, stages, stage, versions, failures, failed } = status;
   const unit = status.global ? "node" : "replica";
-  return h("section", { key: "rollout", "aria-labelledby": "rollout" },
-    h("h3", { id: "rollout" }, "Roll-out"),
-    h("p", null, h("span", { class: "state", "data-is": /paused|blocked|rollback|reverted/.test(state) ? "bad" : "busy" }, state.replace("_", " ")), ` ${status.message}`),
+  return panel("Roll-out",
+    h("p", null, badge(/paused|blocked|rollback|reverted/.test(state) ? "bad" : "busy", state.replace("_", " ")), ` ${status.message}`),
     stage > 0 && h("ol", { "aria-label": "Stages" }, stages.map((rules, index) =>
       index + 1 === stage ? h("li", { "aria-current": "step" }, h("strong", null, rules)) : h("li", { class: "soft" }, rules, index < stage && " (passed)"))),
-    h("ul", { class: "things rows", "aria-label": "Versions" }, versions.map((version) => versionRow(version, unit))),
+    h("ul", { class: "versions", "aria-label": "Versions" }, versions.map((version) => versionRow(version, unit))),
     failed > 0 && h("ul", { class: "why", "aria-label": "Failures" },
       failures.map(({ task, node, slot, reason }) => h("li", { key: task },
         h("a", { href: `#/task/${task}` }, status.global ? node : `Replica ${slot}${node && ` on ${node}`}`), `: ${reason}`)),
       failed > failures.length && h("li", null, `and ${failed - failures.length} more`)),
     may("operator") && actions(service, status, show),
-    h("p", { class: "command" }, h("code", null, `skep service rollout status ${service.name}`)));
+    command(`skep service rollout status ${service.name}`));
 }
 
 /**
@@ -61,7 +61,7 @@ export function rollout(service, changed) {
  */
 function versionRow({ version, image: name, role, running, notRunning, offline }, unit) {
   return h("li", { key: version },
-    h("p", { class: "heading" }, h("strong", null, image(name)), h("span", { class: "soft" }, `${role}, version ${version}`)),
+    h("p", null, h("strong", null, image(name)), h("span", { class: "soft" }, ` ${role}, version ${version}`)),
     h("p", { class: "soft" }, `${plural(running, unit)} running`, notRunning > 0 && ` · ${notRunning} not running`, offline > 0 && ` · ${offline} offline`));
 }
 

@@ -1,12 +1,14 @@
 // Stores: how their data is protected, and queries.
 
-import { post } from "./ask.js";
-import { confirmed } from "./confirm.js";
-import { h } from "./dom.js";
-import { poll } from "./poll.js";
-import { removeButton } from "./removal.js";
-import { may } from "./swarm.js";
-import { ago, bytes, plural } from "./words.js";
+import { post } from "../ask.js";
+import { confirmed } from "../confirm.js";
+import { h } from "../dom.js";
+import { alert, badge, command, notFound, panel, summary, why } from "../parts.js";
+import { poll } from "../poll.js";
+import { removeButton } from "../removal.js";
+import { may } from "../swarm.js";
+import { table } from "../table.js";
+import { ago, bytes, plural, share } from "../words.js";
 
 /**
  * @typedef {object} Store
@@ -36,53 +38,73 @@ const form = { store: "", sql: TABLES, prefix: "", output: /** @type {Output | n
  * @param {() => void} changed
  */
 export function stores(id, changed) {
-  /** @type {import("./poll.js").Polled<Store[]>} */
+  /** @type {import("../poll.js").Polled<Store[]>} */
   const { value, error } = poll("/api/stores", changed, 5000);
-  const alert = error && h("p", { key: "alert", class: "why", role: "alert" }, error);
   const one = value?.find((store) => store.id === id);
-  if (one) return [`Store ${one.name}`, [alert, details(one, changed)]];
+  if (one) return details(one, error, changed);
+  if (id) return value ? notFound("store") : ["Loading …", alert(error)];
   return ["Stores", [
-    alert,
-    value?.length === 0 && h("p", { class: "soft" }, "No stores yet. One is created when a service first uses key-value or SQLite storage."),
-    h("ul", { class: "things rows" }, value?.map((store) => h("li", { key: store.id },
-      h("p", { class: "heading" }, h("strong", null, h("a", { href: `#/stores/${store.id}` }, store.name)), badge(store)),
-      summary(store)))),
-    h("p", { class: "command" }, h("code", null, "skep store ls")),
+    alert(error),
+    table({
+      id: "stores", label: "Stores", rows: value, key: (row) => row.id, sort: "Name",
+      empty: "No stores yet. One is created when a service first uses key-value or SQLite storage.",
+      columns: [
+        { title: "Name", value: (row) => row.name, cell: (row) => h("a", { href: `#/stores/${row.id}` }, row.name) },
+        { title: "State", value: (row) => row.state, cell: (row) => [state(row), problems(row).map((text) => h("small", { class: "bad" }, text))] },
+        { title: "Size", kind: "number", value: (row) => row.size, cell: size },
+        { title: "Used by", wide: true, value: users, cell: users },
+        { title: "Copies", wide: true, value: replication, cell: replication },
+        value?.some((row) => row.backup) && { title: "Backup", wide: true, value: saved, cell: saved },
+      ],
+    }, changed),
+    command("skep store ls"),
   ]];
 }
 
 /** @param {Store} store */
-const badge = ({ state }) => h("span", { class: "state", "data-is": state === "available" ? "good" : state === "moving" ? "busy" : "bad" }, state);
+const state = ({ state }) => badge(state === "available" ? "good" : state === "moving" ? "busy" : "bad", state);
 
 /** @param {Store} store */
-function summary({ node, size, limit, services, copies, backup, warnings }) {
-  const current = copies?.filter((copy) => ["serving", "current"].includes(copy.state)).length;
-  const replication = copies
-    ? `Replicated: ${current} of ${copies.length} copies are current (${copies.map((copy) => `${copy.node} ${copy.state}`).join(", ")}).`
-    : `Not replicated: the only copy is on ${node || "one node"}.`;
-  const saved = backup?.current ? "Every write is backed up." : backup?.at ? `Last backup: ${ago(backup.at)}.` : "No backup yet.";
-  const problems = [...warnings, backup?.enabled && (backup.error || (backup.overdue && "Its backup is overdue."))].filter(Boolean);
-  return [
-    h("p", { class: "soft" }, `${size === null ? "Size unknown" : bytes(size)}${limit ? ` of ${bytes(limit)}` : ""} · `,
-      services.length > 0 ? `used by ${services.join(", ")}` : "no service opens it"),
-    h("p", { class: "soft" }, replication, backup && ` ${backup.enabled ? saved : "Backups are off."}`),
-    problems.map((text) => h("p", { class: "why" }, text)),
-  ];
+const size = ({ size, limit }) => (size === null ? "unknown" : limit ? share(size, limit) : bytes(size));
+
+/** @param {Store} store */
+const users = ({ services }) => services.join(", ") || "no service";
+
+/** @param {Store} store */
+const problems = ({ warnings, backup }) => [...warnings, backup?.enabled && (backup.error || (backup.overdue && "Its backup is overdue."))].filter(Boolean);
+
+/** @param {Store} store */
+function replication({ node, copies }) {
+  if (!copies) return `Not replicated: only on ${node || "one node"}`;
+  const current = copies.filter((copy) => ["serving", "current"].includes(copy.state));
+  return `${current.length} of ${copies.length} current (${copies.map((copy) => `${copy.node} ${copy.state}`).join(", ")})`;
+}
+
+/** @param {Store} store */
+function saved({ backup }) {
+  if (!backup?.enabled) return backup && "Backups are off";
+  return backup.current ? "Every write is backed up" : backup.at ? `Last backup ${ago(backup.at)}` : "No backup yet";
 }
 
 /**
  * @param {Store} store
+ * @param {string | null} error
  * @param {() => void} changed
  */
-function details(store, changed) {
+function details(store, error, changed) {
   if (form.store !== store.id) Object.assign(form, { store: store.id, sql: TABLES, prefix: "", output: null, error: "" });
   // An unclaimed copy may have the name of a store that is in use.
   const isCopy = store.state === "unclaimed";
-  return [
-    h("p", { key: "lead", class: "heading" }, badge(store), removeButton("store", store.name, { ids: [isCopy ? store.id : store.name], next: "#/stores" })),
-    h("div", { key: "summary" }, summary(store)),
-    may("operator") && !isCopy && queries(store, changed),
-  ];
+  return [`Store ${store.name}`, [
+    alert(error),
+    why(problems(store)),
+    summary({ Size: size(store), "Used by": users(store), Copies: replication(store), Backup: saved(store) }),
+    may("operator") && !isCopy && panel("Query", queries(store, changed)),
+  ], {
+    parent: ["Stores", "#/stores"],
+    status: state(store),
+    actions: removeButton("store", store.name, { ids: [isCopy ? store.id : store.name], next: "#/stores" }),
+  }];
 }
 
 /**
@@ -122,9 +144,9 @@ function queries({ id, name }, changed) {
     h("form", { key: "keys", class: "inline", onsubmit: submit("keys", "prefix") },
       h("label", null, "Keys that begin with", h("input", bind("prefix"))),
       h("button", { class: "quiet", "aria-disabled": form.isBusy }, "List keys")),
-    form.error !== "" && h("p", { key: "error", class: "why", role: "alert" }, form.error),
+    alert(form.error),
     form.output && result(form.output, (key) => run("get", key)),
-    h("p", { key: "command", class: "command" }, h("code", null, `skep store sql ${name} SQL`)),
+    command(`skep store sql ${name} SQL`),
   ];
 }
 

@@ -1,9 +1,9 @@
 // Sets the password of a service's routes. It is only in the form's field, which is cleared afterwards.
 
-import { post, say } from "./ask.js";
-import { h } from "./dom.js";
-import { poll } from "./poll.js";
-import { may } from "./swarm.js";
+import { post, say } from "../ask.js";
+import { h } from "../dom.js";
+import { poll } from "../poll.js";
+import { may } from "../swarm.js";
 
 let state = { id: "", error: "", isBusy: false };
 

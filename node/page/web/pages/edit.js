@@ -1,11 +1,11 @@
 // Edits a service's environment, routes, ports and secrets.
 
-import { say } from "./ask.js";
-import { confirmedAct } from "./confirm.js";
-import { h } from "./dom.js";
-import { get, poll } from "./poll.js";
-import { link, may, swarm } from "./swarm.js";
-import { ownTenant } from "./tenants.js";
+import { say } from "../ask.js";
+import { confirmedAct } from "../confirm.js";
+import { h } from "../dom.js";
+import { get, poll } from "../poll.js";
+import { link, may, swarm } from "../swarm.js";
+import { ownTenant } from "../tenants.js";
 
 /**
  * @typedef {"env" | "routes" | "ports" | "secrets"} Part
@@ -104,7 +104,7 @@ export function edit(id, changed) {
   const own = draftOf(service, changed);
   const leave = () => {
     if (draft === own) draft = null;
-    if (location.hash === `#/edit/${id}`) location.hash = `#/service/${id}`;
+    if (location.hash === `#/edit/${id}`) location.hash = `#/service/${id}/settings`;
   };
   /** @param {SubmitEvent} event */
   const onsubmit = async (event) => {
@@ -128,7 +128,8 @@ export function edit(id, changed) {
       own.error !== "" && h("p", { class: "why", role: "alert" }, own.error),
       h("p", { key: "actions", class: "actions" },
         h("button", { disabled: !own.isEdited || own.isSaving }, own.isSaving ? "Saving …" : "Save"),
-        h("button", { type: "button", class: "quiet", onclick: leave }, own.isEdited ? "Discard changes" : "Back"))))];
+        h("button", { type: "button", class: "quiet", onclick: leave }, own.isEdited ? "Discard changes" : "Back")))),
+  { parent: [service.name, `#/service/${id}/settings`] }];
 }
 
 /**

@@ -1,0 +1,73 @@
+// The lists of tasks, and one task with its log.
+
+import { h } from "../dom.js";
+import { logs } from "../logs.js";
+import { badge, command, notFound, summary, tabs, time, why } from "../parts.js";
+import { link, swarm } from "../swarm.js";
+import { table } from "../table.js";
+import { cause, hue, isCompiling, isOld, taskIs, taskName } from "../words.js";
+
+/** @type {Record<string, string>} */
+const COLOURS = { running: "good", failed: "bad", ended: "" };
+
+/** `#/tasks` @param {() => void} changed */
+export const tasks = (changed) => ["Tasks", [taskTable({}, changed), command("skep service ps SERVICE")]];
+
+/**
+ * `#/task/ID`
+ * @param {string} id
+ * @param {string | undefined} tab
+ */
+export function task(id, tab) {
+  const row = swarm.task.get(id);
+  if (!row) return notFound("task");
+  const service = swarm.service.get(row.service);
+  return [taskName(row), [
+    why(row.err ? [row.err] : []),
+    summary({
+      Node: nodeLink(row),
+      Version: version(row),
+      Status: row.message,
+      "Exit code": row.exit,
+      Restarts: row.restarts || null,
+      ID: h("code", null, id),
+    }),
+    tabs(`#/task/${id}`, tab, {
+      Logs: () => logs(`task=${id}`, `skep service logs --follow ${id}`),
+    }),
+  ], { parent: service && [service.name, `#/service/${service.id}`], status: [state(row), " ", time(row.at)] }];
+}
+
+/**
+ * The tasks of one service, of one node, or all. A slot's newest task comes first.
+ * @param {{service?: string, node?: string}} only
+ * @param {() => void} changed
+ */
+export function taskTable({ service, node }, changed) {
+  const rows = [...swarm.task.values()].filter((row) => (!service || row.service === service) && (!node || row.node === node));
+  return table({
+    id: `tasks ${service ?? node}`, label: "Tasks", rows: rows.sort((a, b) => b.at - a.at), key: (row) => row.id, sort: "Name", empty: "No tasks.",
+    columns: [
+      { title: "Name", value: taskName, cell: (row) => h("a", { class: "dotted", href: `#/task/${row.id}`, "--hue": hue(row.service) }, taskName(row)) },
+      { title: "State", value: word, text: (row) => `${word(row)} ${row.err}`, cell: (row) => [state(row), row.err && h("small", { class: "bad" }, cause(row.err))] },
+      !node && { title: "Node", wide: true, value: (row) => swarm.node.get(row.node)?.name, cell: nodeLink },
+      { title: "Version", wide: true, value: version, cell: version },
+      { title: "Since", kind: "time", value: (row) => row.at, cell: (row) => time(row.at) },
+    ],
+  }, changed);
+}
+
+/** @param {any} row @returns {string} */
+const word = (row) => (taskIs(row) === "stopping" ? "stopping" : isCompiling(row) ? row.message : row.state);
+
+/** @param {any} row */
+const state = (row) => badge(COLOURS[taskIs(row)] ?? "busy", word(row));
+
+/** @param {any} row */
+const version = (row) => (isOld(row) ? "outdated" : "current");
+
+/** @param {any} row */
+function nodeLink({ node }) {
+  const name = swarm.node.get(node)?.name;
+  return name && !link.stack ? h("a", { href: `#/node/${node}` }, name) : (name ?? node);
+}
