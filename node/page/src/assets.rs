@@ -38,6 +38,11 @@ const ASSETS: &[Asset] = &[
     ("/editor/undo.js", SCRIPT, include_str!("../web/editor/undo.js")),
     ("/editor/view.js", SCRIPT, include_str!("../web/editor/view.js")),
     ("/editor/style.css", "text/css; charset=utf-8", include_str!("../web/editor/style.css")),
+    ("/console/command.js", SCRIPT, include_str!("../web/console/command.js")),
+    ("/console/shell.js", SCRIPT, include_str!("../web/console/shell.js")),
+    ("/console/transcript.js", SCRIPT, include_str!("../web/console/transcript.js")),
+    ("/console/view.js", SCRIPT, include_str!("../web/console/view.js")),
+    ("/console/style.css", "text/css; charset=utf-8", include_str!("../web/console/style.css")),
     ("/class/failures.js", SCRIPT, include_str!("../web/class/failures.js")),
     ("/class/invitations.js", SCRIPT, include_str!("../web/class/invitations.js")),
     ("/class/upstreams.js", SCRIPT, include_str!("../web/class/upstreams.js")),
@@ -133,7 +138,7 @@ mod tests {
     #[test]
     fn the_web_ui_is_small_and_names_no_other_host() {
         // The files in a directory load together, when their view is first opened.
-        for directory in ["", "/pages", "/editor", "/class", "/records"] {
+        for directory in ["", "/pages", "/editor", "/class", "/console", "/records"] {
             let files = ASSETS.iter().filter(|it| it.0.rsplit_once('/').unwrap().0 == directory);
             let bytes: usize = files.map(|(_, _, content)| gzip(content).unwrap().len()).sum();
             assert!((1..=PAGE_BYTES_MAX).contains(&bytes), "{directory}/ has {bytes} bytes");

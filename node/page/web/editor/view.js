@@ -25,7 +25,7 @@ import { Undo } from "./undo.js";
 /** @import { Sources } from "./project.js" */
 
 /** A phone shows one at a time. */
-const PANES = ["Code", "App", "Log"];
+const PANES = ["Code", "App", "Log", "Shell"];
 /** A node reports one more written file than this, which shows that there are others. */
 const FILES_MAX = 3;
 /** @type {Map<string, Editor>} */
@@ -66,6 +66,10 @@ function endNotice({ invitation, expires, deleted }) {
 class Editor {
   #path = attempt(() => sessionStorage.getItem("file")) ?? "";
   #pane = PANES[0];
+  /** Whether the command line takes the log's place in a wide window. */
+  #showsShell = false;
+  /** @type {typeof import("../console/view.js") | undefined} */
+  #console;
   #preview;
   #history;
   /** @type {Map<string, Undo>} By path. */
@@ -114,7 +118,7 @@ class Editor {
     queueMicrotask(() => this.#fillArea());
     const visitor = ownVisitor(project.changed);
     const canUndo = !sources.readOnly && draft.text(this.#path) !== null && this.#undos.get(this.#path)?.canUndo;
-    return h("main", { key: project.id, class: "editor", "data-pane": this.#pane, "data-history": this.#history.isOpen },
+    return h("main", { key: project.id, class: "editor", "data-pane": this.#pane, "data-history": this.#history.isOpen, "data-shell": this.#showsShell },
       this.#header(sources, visitor),
       h("div", { class: "notices" }, visitor && visitor.left < WARNING_MS && endNotice(visitor), this.#notices(sources)),
       this.#history.isOpen ? this.#history.view() : [
@@ -131,7 +135,16 @@ class Editor {
       logs(`service=${project.id}`, "", {
         decorate: (/** @type {string} */ text) => this.#linked(text),
         read: (/** @type {Line[]} */ lines) => project.readLog(lines),
-      }));
+      }),
+      this.#console?.commandLine(project.id, project.changed));
+  }
+
+  /** @param {boolean} isShown */
+  async #showShell(isShown) {
+    if (isShown) this.#console ??= await import("../console/view.js").catch(() => void say("The shell did not load. Reload the page.", "bad"));
+    this.#showsShell = isShown && this.#console !== undefined;
+    this.project.changed();
+    if (isShown) requestAnimationFrame(() => document.getElementById("console-input")?.focus());
   }
 
   /** @param {Place} place */
@@ -182,7 +195,7 @@ class Editor {
     const isIdle = project.isSaving || draft.changes().size === 0 || draft.conflicts().length > 0;
     const select = (/** @type {string} */ pane) => () => {
       this.#pane = pane;
-      project.changed();
+      this.#showShell(pane === "Shell");
     };
     const isShared = Boolean(visitor?.services.find(({ id }) => id === project.id)?.shared);
     const toggleHistory = () => {
@@ -196,6 +209,7 @@ class Editor {
       visitor && visitor.left < Infinity && h("span", { key: "left", class: "left soft", role: "timer" }, `Ends in ${timeLeft(visitor.left)}`),
       h("div", { class: "tools" },
         h("div", { class: "panes" }, PANES.map((pane) => h("button", { type: "button", "aria-pressed": String(pane === this.#pane), onclick: select(pane) }, pane))),
+        h("button", { key: "shell", type: "button", class: "quiet shell", "aria-pressed": String(this.#showsShell), onclick: () => this.#showShell(!this.#showsShell) }, "Shell"),
         h("button", { key: "history", type: "button", class: "quiet", "aria-pressed": String(this.#history.isOpen), onclick: toggleHistory }, "History"),
         Boolean(visitor?.invitation) && button(isShared ? "Shared" : "Share", () => share(project.id, isShared)),
         button("Download", () => project.download()),

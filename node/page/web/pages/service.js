@@ -1,4 +1,4 @@
-// `#/service/ID/TAB`: a service's tasks, logs, usage, settings and history.
+// `#/service/ID/TAB`: a service's tasks, logs, shell, usage, settings and history.
 
 import { imageAct, scaleAct } from "../acts.js";
 import { confirmed, confirmedAct } from "../confirm.js";
@@ -14,7 +14,7 @@ import { bytes, count, health, image } from "../words.js";
 import { passwordForm } from "./password.js";
 import { rollout } from "./rollout.js";
 import { stackLink } from "./services.js";
-import { taskTable } from "./tasks.js";
+import { shell, taskTable } from "./tasks.js";
 import { lastHour } from "./usage.js";
 
 /**
@@ -49,6 +49,7 @@ export function service(id, tab, changed) {
     tabs(`#/service/${id}`, tab, {
       Tasks: () => tasks(row, state, changed),
       Logs: () => logs(`service=${row.id}`, `skep service logs --follow ${row.name}`),
+      Shell: may("operator") && !row.external && (() => shell(row.id, changed)),
       Usage: () => usage(row),
       Settings: () => settings(row, changed),
       History: () => history(row, changed),

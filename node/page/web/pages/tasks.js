@@ -1,14 +1,18 @@
 // The lists of tasks, and one task with its log.
 
+import { say } from "../ask.js";
 import { h } from "../dom.js";
 import { logs } from "../logs.js";
 import { badge, command, notFound, summary, tabs, time, why } from "../parts.js";
-import { link, swarm } from "../swarm.js";
+import { link, may, swarm } from "../swarm.js";
 import { table } from "../table.js";
 import { cause, hue, isCompiling, isOld, taskIs, taskName } from "../words.js";
 
 /** @type {Record<string, string>} */
 const COLOURS = { running: "good", failed: "bad", ended: "" };
+
+/** It is `null` while it loads. @type {typeof import("../console/view.js") | null | undefined} */
+let consoleModule;
 
 /** `#/tasks` @param {() => void} changed */
 export const tasks = (changed) => ["Tasks", [taskTable({}, changed), command("skep service ps SERVICE")]];
@@ -17,8 +21,9 @@ export const tasks = (changed) => ["Tasks", [taskTable({}, changed), command("sk
  * `#/task/ID`
  * @param {string} id
  * @param {string | undefined} tab
+ * @param {() => void} changed
  */
-export function task(id, tab) {
+export function task(id, tab, changed) {
   const row = swarm.task.get(id);
   if (!row) return notFound("task");
   const service = swarm.service.get(row.service);
@@ -34,8 +39,22 @@ export function task(id, tab) {
     }),
     tabs(`#/task/${id}`, tab, {
       Logs: () => logs(`task=${id}`, `skep service logs --follow ${id}`),
+      Shell: may("operator") && (() => shell(id, changed)),
     }),
   ], { parent: service && [service.name, `#/service/${service.id}`], status: [state(row), " ", time(row.at)] }];
+}
+
+/**
+ * The tab with the command line.
+ * @param {string} id Of a task or a service.
+ * @param {() => void} changed
+ */
+export function shell(id, changed) {
+  if (consoleModule === undefined) {
+    consoleModule = null;
+    import("../console/view.js").then((loaded) => (consoleModule = loaded), () => say("The shell did not load. Reload the page.", "bad")).then(changed);
+  }
+  return [consoleModule?.commandLine(id, changed), command(`skep exec -it ${swarm.service.get(id)?.name ?? id} sh`)];
 }
 
 /**

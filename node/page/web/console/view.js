@@ -1,0 +1,254 @@
+// A command line for a task, or for a service's tasks. It loads on first use.
+
+import { h } from "../dom.js";
+import { may, swarm } from "../swarm.js";
+import { taskName } from "../words.js";
+import { Command, reasonOf } from "./command.js";
+import { Shell } from "./shell.js";
+import { Transcript, visible } from "./transcript.js";
+
+/** @typedef {{id: string, service: string, slot: number | null, want: string, state: string, err: string}} Task */
+
+const HISTORY_MAX = 200;
+const [CTRL_C, CTRL_D] = ["\x03", "\x04"];
+/** The page cannot see that a program has turned the echo off, only what it asks. */
+const ASKS_FOR_SECRET = /pass(word|phrase)[^\n]*: ?$/i;
+
+/** The lines that were run, the newest last. They can hold secrets, so they are not stored. @type {string[]} */
+const history = [];
+/** @type {CommandLine | undefined} */
+let current;
+
+await new Promise((onload, onerror) =>
+  document.head.append(Object.assign(document.createElement("link"), { rel: "stylesheet", href: "/console/style.css", onload, onerror })));
+
+window.addEventListener("pagehide", () => current?.leave());
+
+/**
+ * Its command is killed when the result leaves the document.
+ * @param {string} id Of a task or a service.
+ * @param {() => void} changed
+ */
+export function commandLine(id, changed) {
+  if (!may("operator")) return h("p", { class: "soft" }, "Running commands in a task needs the role operator.");
+  if (current?.id !== id) current = new CommandLine(id, changed);
+  return current.view();
+}
+
+/** The tasks that can run a command, the best first. @param {string} id Of a task or a service. */
+function startedTasks(id) {
+  /** @type {Task[]} */
+  const own = [...swarm.task.values()].filter((task) => task.id === id || (task.service === id && ["running", "complete"].includes(task.want)));
+  const rank = (/** @type {Task} */ { state }) => ["running", "starting"].indexOf(state);
+  return own.filter((task) => rank(task) >= 0).sort((a, b) => rank(a) - rank(b) || Number(a.slot) - Number(b.slot));
+}
+
+/** @param {string} text @param {() => void} onclick */
+const button = (text, onclick) => h("button", { key: text, type: "button", class: "quiet", onclick }, text);
+
+class CommandLine {
+  #shell = new Shell();
+  #transcript = new Transcript();
+  /** @type {Command | null} */
+  #command = null;
+  #isInterrupted = false;
+  /** @type {{command: Command, service: string} | null} */
+  #standIn = null;
+  /** The task that the user chose, and the one that ran the last line. */
+  #chosen = "";
+  #last = "";
+  /** How far the arrows have gone back, and the line that was being typed. */
+  #recalled = { back: 0, draft: "" };
+
+  /** @param {string} id @param {() => void} changed */
+  constructor(id, changed) {
+    this.id = id;
+    this.changed = changed;
+  }
+
+  get #input() {
+    return /** @type {HTMLTextAreaElement} */ (document.getElementById("console-input"));
+  }
+
+  get #tasks() {
+    return startedTasks(this.#standIn?.service ?? this.id);
+  }
+
+  /** @returns {Task | undefined} */
+  get #task() {
+    const tasks = this.#tasks;
+    return tasks.find(({ id }) => id === this.#chosen) ?? tasks[0];
+  }
+
+  view() {
+    const { entries, isCut } = this.#transcript;
+    const isRunning = this.#command !== null;
+    const isSecret = isRunning && entries.at(-1)?.kind === "output" && ASKS_FOR_SECRET.test(entries[entries.length - 1].text.slice(-200));
+    const onsubmit = (/** @type {Event} */ event) => {
+      event.preventDefault();
+      this.#submit();
+    };
+    return h("section", { key: `console ${this.id}`, class: "console", "aria-label": "Command line", onkeydown: (/** @type {KeyboardEvent} */ event) => this.#interruptKey(event) },
+      h("span", { hidden: true, start: () => () => this.leave() }),
+      this.#place(),
+      h("div", { class: "screen", role: "log", "aria-label": "Output", tabindex: 0 }, h("div", null,
+        entries.length === 0 && h("p", { key: "empty", "data-kind": "note" }, "Try ls, cat FILE or env. Ctrl+C stops a command, and ↑ recalls one."),
+        isCut && h("p", { key: "cut", "data-kind": "note" }, "Earlier output is not shown."),
+        entries.map(({ key, kind, text }) => h("p", { key, "data-kind": kind }, text)))),
+      h("form", { onsubmit },
+        h("span", { class: "prompt", "aria-hidden": "true" }, isRunning ? "›" : this.#prompt()),
+        h("textarea", {
+          id: "console-input", rows: 1, "aria-label": isRunning ? "Input for the running command" : "Command", "data-secret": isSecret,
+          placeholder: isRunning ? "Running. Type its input …" : "", spellcheck: "false", autocapitalize: "off", autocomplete: "off", autocorrect: "off",
+          enterkeyhint: "send", onkeydown: (/** @type {KeyboardEvent} */ event) => this.#key(event),
+        }),
+        h("button", { type: "button", class: isRunning ? "quiet danger" : "quiet", onclick: () => this.#press() }, !isRunning ? "Run" : this.#isInterrupted ? "Kill" : "Stop")));
+  }
+
+  leave() {
+    if (this.#command) this.#transcript.add("note", "Stopped, because the command line was left.");
+    this.#command?.stop();
+    this.#standIn?.command.stop();
+    this.#command = this.#standIn = null;
+  }
+
+  #prompt() {
+    return `${visible(this.#shell.directory)} $`.trimStart();
+  }
+
+  /** Where the next line runs. */
+  #place() {
+    const [tasks, task] = [this.#tasks, this.#task];
+    const service = swarm.service.get(swarm.task.get(this.id)?.service ?? this.id);
+    const bar = (/** @type {unknown} */ text, /** @type {unknown} */ action) => h("div", { class: "place" }, h("p", null, text), action);
+    if (this.#standIn) {
+      const text = task?.state === "running" ? "In a stand-in: it has the service's image, variables and volumes, but not the failed task's own writes." : "The stand-in is starting …";
+      return bar(text, button("Remove the stand-in", () => (this.leave(), this.changed(), this.#input.focus())));
+    }
+    const onchange = (/** @type {{target: HTMLSelectElement}} */ { target }) => ((this.#chosen = target.value), this.changed());
+    const where = tasks.length > 1
+      ? h("label", null, "In task ", h("select", { onchange, value: task?.id }, tasks.map((each) => h("option", { key: each.id, value: each.id }, taskName(each)))))
+      : task ? `In task ${taskName(task)}.` : service?.asleep ? "A command wakes the service." : service?.id === this.id ? "No task is running." : "This task is not running.";
+    const needsStandIn = service && !service.asleep && (!task || service.failing);
+    return bar([where, needsStandIn && " A stand-in has the service's files, and does not start its program."],
+      needsStandIn && button("Start a stand-in", () => this.#startStandIn(service.id)));
+  }
+
+  /** @param {string} service */
+  async #startStandIn(service) {
+    const standIn = (this.#standIn = { command: new Command("/stand-in", { service }), service: "" });
+    standIn.command.started.then((job) => {
+      standIn.service = job.service;
+      job.warnings.forEach((warning) => this.#transcript.add("note", `Warning: ${warning}`));
+      this.changed();
+    }, () => null);
+    this.#input.focus();
+    this.changed();
+    const end = await standIn.command.follow(() => null);
+    if (!end) return;
+    const failure = [...swarm.task.values()].find((task) => task.service === standIn.service)?.err;
+    this.#transcript.add("error", `No stand-in: ${reasonOf(end) || failure || "it has ended"}`);
+    this.#standIn = null;
+    this.changed();
+  }
+
+  #press() {
+    if (this.#command) this.#interrupt();
+    else this.#submit();
+    this.#input.focus();
+  }
+
+  #submit() {
+    const text = this.#input.value;
+    if (this.#command) this.#write(`${text}\n`);
+    else if (text.trim() === "clear") this.#transcript.clear();
+    else if (this.#standIn && this.#task?.state !== "running") return;
+    else if (text.trim() !== "") this.#run(text);
+    this.#fill("");
+    this.#recalled.back = 0;
+    document.querySelector(".console .screen")?.scrollTo(0, 0);
+    this.changed();
+  }
+
+  /** @param {string} line */
+  async #run(line) {
+    const [shell, transcript, decoder, task] = [this.#shell, this.#transcript, new TextDecoder("utf-8", { ignoreBOM: true }), this.#task];
+    if (history.at(-1) !== line && history.push(line) > HISTORY_MAX) history.shift();
+    if (task && this.#last && task.id !== this.#last) transcript.add("note", `Now in another task, ${taskName(task)}.`);
+    this.#last = task?.id ?? this.#last;
+    transcript.add("line", `${this.#prompt()} ${line}`);
+    // Without a task, the manager wakes the service, or says why it has none.
+    const command = new Command("", { task: task?.id ?? this.id, args: shell.begin(line) });
+    [this.#command, this.#isInterrupted] = [command, false];
+    const end = await command.follow((bytes) => {
+      transcript.write(shell.filter(decoder.decode(bytes, { stream: true })));
+      this.changed();
+    });
+    if (!end) return;
+    const { rest, isTooLarge } = shell.end(end.code ?? 125);
+    transcript.write(rest + decoder.decode());
+    transcript.flush();
+    if (isTooLarge) transcript.add("error", "The variables and functions exceed 32 KiB, so this line's changes to them and to the directory are not kept.");
+    if (end.message) transcript.add("error", reasonOf(end));
+    else if (end.code) transcript.add("note", [`Exit code ${end.code}`, end.reason].filter(Boolean).join(": "));
+    this.#command = null;
+    this.changed();
+  }
+
+  /** @param {string} keys */
+  #write(keys) {
+    const command = this.#command;
+    command?.write(keys).catch((error) => {
+      if (command === this.#command) this.#transcript.add("error", error.message);
+      this.changed();
+    });
+  }
+
+  /** Sends SIGINT, and the second time kills the command. */
+  #interrupt() {
+    if (this.#isInterrupted) {
+      this.#command?.stop();
+      this.#command = null;
+      this.#transcript.add("note", "Killed.");
+    } else {
+      this.#write(CTRL_C);
+    }
+    this.#isInterrupted = !this.#isInterrupted;
+    this.changed();
+  }
+
+  /** With a selection, Ctrl+C still copies. @param {KeyboardEvent} event */
+  #interruptKey(event) {
+    const input = this.#input;
+    const hasSelection = event.target === input ? input.selectionStart !== input.selectionEnd : String(getSelection()) !== "";
+    if (!event.ctrlKey || event.key !== "c" || hasSelection) return;
+    event.preventDefault();
+    if (this.#command) this.#interrupt();
+    this.#fill("");
+  }
+
+  /** @param {KeyboardEvent} event */
+  #key(event) {
+    const { value, selectionStart } = this.#input;
+    if (event.isComposing || event.shiftKey) return;
+    if (event.key === "Enter") this.#submit();
+    else if (this.#command && event.ctrlKey && event.key === "d" && value === "") this.#write(CTRL_D);
+    else if (!this.#command && event.key === "ArrowUp" && !value.slice(0, selectionStart).includes("\n")) this.#recall(this.#recalled.back + 1);
+    else if (!this.#command && event.key === "ArrowDown" && !value.slice(selectionStart).includes("\n")) this.#recall(this.#recalled.back - 1);
+    else return;
+    event.preventDefault();
+  }
+
+  /** @param {number} back */
+  #recall(back) {
+    if (back < 0 || back > history.length) return;
+    const draft = this.#recalled.back === 0 ? this.#input.value : this.#recalled.draft;
+    this.#recalled = { back, draft };
+    this.#fill(back === 0 ? draft : history[history.length - back]);
+  }
+
+  /** @param {string} text */
+  #fill(text) {
+    this.#input.value = text;
+  }
+}
