@@ -32,6 +32,7 @@ export function deploy(show) {
       told && differences(told),
       h("button", { disabled: busy || !compose.trim() }, busy ? "Working …" : told ? "Deploy" : "Show what changes"),
       h("p", { class: "command" }, h("code", null, `skep stack deploy${told ? "" : " --dry-run"} -c compose.yml ${name}`))),
+    h("p", { key: "upload", class: "links" }, "Have a .wasm file? ", h("a", { href: "#/upload" }, "Upload a component")),
   ]];
 }
 

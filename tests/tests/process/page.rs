@@ -61,7 +61,7 @@ fn a_swarm_is_run_in_a_browser() -> Result<()> {
         .env("SKEP", binary()?)
         .env("SKEP_HOST", daemon.host());
     daemon.run_within(&mut browser, LIMIT)?.ok()?;
-    renew_pictures(&["logs", "phone", "trouble"])
+    renew_pictures(&["logs", "phone", "services", "trouble"])
 }
 
 pub(crate) fn renew_pictures(names: &[&str]) -> Result<()> {

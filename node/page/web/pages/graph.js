@@ -39,7 +39,7 @@ export function graph(changed) {
         { title: "Subnet", wide: true, value: (row) => row.subnet, cell: (row) => row.subnet },
         { title: "Services", value: (row) => row.of.length, text: (row) => row.of.map(({ name }) => name).join(" "), cell: (row) => serviceLinks(row.of) },
         {
-          title: "Calls in the last hour",
+          title: "Calls in the last hour", wide: true,
           cell: ({ talk }) => talk.slice(0, TALK_SHOWN).map(([from, to, count]) => h("p", null, `${swarm.service.get(from).name} → ${swarm.service.get(to).name}: ${plural(count, "call")}`)),
         },
       ],

@@ -3,6 +3,7 @@
 import { imageAct, scaleAct } from "../acts.js";
 import { confirmed, confirmedAct } from "../confirm.js";
 import { h } from "../dom.js";
+import { budget, lentTo } from "../lent.js";
 import { logs } from "../logs.js";
 import { alert, badge, command, facts, notFound, panel, summary, tabs, time, why } from "../parts.js";
 import { poll } from "../poll.js";
@@ -136,17 +137,23 @@ function settings(service, changed) {
         ...Object.fromEntries(value.options.map(([name, text]) => [name, h("code", null, text || "(empty)")])),
       })),
       panel("Environment", env?.length ? h("pre", { tabindex: 0 }, env.join("\n")) : h("p", { class: "soft" }, env ? "No variables." : "Loading …")),
-      panel("Upstreams", upstreams(value))),
+      panel("Upstreams", upstreams(value, lentTo(service.stack, changed)))),
     passwordForm(service, changed),
     command(`skep service inspect --pretty ${service.name}`),
   ];
 }
 
-/** @param {Details} details */
-function upstreams({ upstreams }) {
-  if (upstreams.length === 0) return h("p", { class: "soft" }, "It declares none. An upstream lets tasks call an API without seeing its key.");
-  return facts(Object.fromEntries(upstreams.map(({ name, url, secret, allow }) =>
-    [name, [url, h("p", { class: "soft" }, `Key: secret ${secret}. Allows ${allow.join(", ") || "every request"}.`)]])));
+/**
+ * @param {Details} details
+ * @param {import("../lent.js").Lent[]} lent
+ */
+function upstreams({ upstreams }, lent) {
+  /** @param {string[]} allow */
+  const rules = (allow) => h("p", { class: "soft" }, `Allows ${allow.join(", ") || "every request"}.`);
+  const all = [
+    ...upstreams.map(({ name, url, secret, allow }) => [name, [`${url}, with the key in secret ${secret}`, rules(allow)]]),
+    ...lent.map((each) => [each.name, ["Lent by the invitation. ", budget(each), rules(each.allow)]])];
+  return all.length > 0 ? facts(Object.fromEntries(all)) : h("p", { class: "soft" }, "None. An upstream lets tasks call an API without seeing its key.");
 }
 
 /**
@@ -161,7 +168,7 @@ function history(service, changed) {
     table({
       id: `history ${service.id}`, label: "Versions", rows, key: (row) => String(row.version), empty: null,
       columns: [
-        { title: "Version", value: (row) => row.version, cell: (row) => row.version },
+        { title: "Version", kind: "number", value: (row) => row.version, cell: (row) => row.version },
         { title: "Image", value: (row) => row.image, cell: (row) => h("span", { title: row.image }, image(row.image)) },
         service.replicas !== null && { title: "Replicas", kind: "number", wide: true, value: (row) => row.replicas, cell: (row) => row.replicas },
         { title: "Changed", text: changes, cell: changes },
