@@ -55,6 +55,7 @@ mod options;
 mod originals;
 mod otlp;
 mod page;
+mod page_console;
 mod page_records;
 mod pages;
 mod problems;

@@ -32,6 +32,12 @@ fn a_follower_reaches_a_task_behind_nat_and_a_lost_leader_or_link_leaves_no_chil
     let done = swarm[&*follower].skep_input(&copy, b"from ")?;
     assert_eq!((done.code, done.stdout.as_str()), (7, "from far\n"), "{done:?}");
 
+    // A file for another node's task passes through its shell.
+    let tasks = swarm[&*follower].skep(&["service", "ps", "-q", "web"])?.ok()?;
+    let note = format!("{}:/tmp/note", tasks.trim());
+    swarm[&*follower].skep_input(&["cp", "-", &note], b"copied")?.ok()?;
+    assert_eq!(swarm[&*follower].skep(&["cp", &note, "-"])?.ok()?, "copied");
+
     // The client runs outside the nodes' namespaces.
     let port = skep_tests::free_port()?;
     let mut forward = start(&swarm[&*follower], &["port-forward", "web", &format!("{port}:80")])?;

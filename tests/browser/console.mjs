@@ -1,0 +1,86 @@
+// A repair without the CLI, and the command line. `tests/tests/process/page_console.rs` has made the service `shop` fail.
+
+import assert from "node:assert/strict";
+
+import { inspect, launch, navigate, open, openTab, skep, until } from "./harness.mjs";
+
+const browser = await launch();
+const page = await open(browser, process.env.URL, { viewport: { width: 1366, height: 768 } });
+const button = (name) => page.getByRole("button", { name, exact: true });
+const prompt = page.getByRole("textbox", { name: "Command", exact: true });
+const screen = page.getByRole("log", { name: "Output" });
+const shown = () => screen.locator("p").allTextContents();
+
+async function begin(line) {
+  await prompt.fill(line);
+  await page.keyboard.press("Enter");
+  await screen.locator("[data-kind=line]").last().filter({ hasText: line }).waitFor();
+}
+
+/** The texts that follow the last line, once it has ended. */
+async function result() {
+  await prompt.waitFor();
+  return screen.locator("[data-kind=line]:not(:has(~ [data-kind=line])) ~ p").allTextContents();
+}
+
+const run = (line) => begin(line).then(result);
+
+console.log("the operator finds the failing service, and reads its log");
+await navigate(page, "Services");
+await page.getByRole("row").filter({ has: page.locator("[data-is=bad]") }).getByRole("link", { name: "shop" }).click();
+await openTab(page, "Logs");
+await page.getByRole("log").getByText("ls /etc: shop.conf").first().waitFor();
+
+console.log("a stand-in shows its file");
+await openTab(page, "Shell");
+await button("Start a stand-in").press("Enter");
+await page.getByText("In a stand-in").waitFor();
+assert.deepEqual(await run("cat /etc/shop.conf"), ["port = eighty\n"]);
+await inspect(page, "console");
+
+console.log("a rollback repairs it");
+await openTab(page, "History");
+await page.getByRole("button", { name: "Roll back to version" }).click();
+await page.getByRole("dialog").getByRole("button", { name: "Roll back" }).click();
+await page.locator(".lead").getByText("1 of 1 running").waitFor();
+
+console.log("the audit log has the steps, without arguments");
+await navigate(page, "Audit log");
+const entries = page.getByRole("row", { name: "olga" });
+await entries.filter({ hasText: /exec "sh" in task shop-run-\S+, running "cat"/ }).waitFor();
+await entries.filter({ hasText: "create service shop-run-" }).waitFor();
+await entries.filter({ hasText: "UpdateService" }).filter({ hasText: "service shop" }).waitFor();
+assert.equal(await entries.filter({ hasText: "shop.conf" }).count(), 0);
+
+console.log("a line keeps the directory, variables and functions of the one before");
+await navigate(page, "Services");
+await page.getByRole("link", { name: "app", exact: true }).click();
+await page.getByRole("link", { name: "app.1" }).click();
+await openTab(page, "Shell");
+assert.deepEqual(await run("cd /tmp; B='it'\\''s'; unset A; f() { echo \"$PWD $B ${A-none} $1\"; }; false"), ["Exit code 1"]);
+assert.deepEqual(await run("f $?"), ["/tmp it's none 1\n"]);
+await page.keyboard.press("ArrowUp");
+assert.equal(await prompt.inputValue(), "f $?");
+
+console.log("output stays text, even if a character or a sequence is split");
+const odd = String.raw`printf '<b>\033[3'; sleep 0.2; printf '1m\303'; sleep 0.2; printf '\251\377\a\342\200\256x\ry'`;
+assert.deepEqual(await run(odd), ["<b>é\ufffd␇<U+202E>x\ny"]);
+
+console.log("a command gets input, and Ctrl-C ends a flood");
+await begin("cd /; read -p 'Name: ' name; yes $name");
+await screen.getByText("Name:", { exact: true }).waitFor();
+await page.keyboard.type("ann\n");
+await screen.getByText("Earlier output is not shown").waitFor();
+await page.keyboard.press("Control+c");
+await prompt.waitFor();
+const flood = await shown();
+assert.ok(flood.at(-1) === "Exit code 130" && flood.join("").length < 20_000, flood.at(-1));
+assert.deepEqual(await run("echo $PWD $name"), ["/ ann\n"]);
+
+console.log("leaving kills the command, which frees the task's only place");
+await begin("echo begun; sleep 3000");
+await screen.getByText("begun", { exact: true }).waitFor();
+await openTab(page, "Logs");
+await until(() => new Promise((resolve) => resolve(skep("exec app echo free"))).catch(String), /^free$/);
+assert.doesNotMatch(skep("service ls"), /-run-/);
+await browser.close();
