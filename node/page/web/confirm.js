@@ -5,10 +5,11 @@ import { h, render } from "./dom.js";
 
 /**
  * Shows a modal question. Cancel has the focus, so Enter alone destroys nothing.
- * @param {{title: string, text: string, action: string, items?: string[]}} question `items` are listed below the text.
+ * @param {{title: string, text: string, action: string, items?: string[], instead?: {label: string, run: () => void}}} question
+ *   `items` are listed below the text. `instead` is a milder action, which counts as a refusal of this one.
  * @returns {Promise<boolean>}
  */
-export function confirmed({ title, text, action, items = [] }) {
+export function confirmed({ title, text, action, items = [], instead }) {
   const dialog = document.createElement("dialog");
   dialog.setAttribute("aria-labelledby", "question");
   dialog.setAttribute("aria-describedby", "consequence");
@@ -17,12 +18,14 @@ export function confirmed({ title, text, action, items = [] }) {
     h("div", { id: "consequence" }, h("p", null, text), items.length > 0 && h("ul", null, items.map((item) => h("li", null, item)))),
     h("p", { class: "actions" },
       h("button", { type: "button", class: "quiet", autofocus: true, onclick: () => dialog.close() }, "Cancel"),
+      instead && h("button", { type: "button", onclick: () => dialog.close("instead") }, instead.label),
       h("button", { type: "button", class: "danger", onclick: () => dialog.close("yes") }, action)));
   document.body.append(dialog);
   dialog.showModal();
   return new Promise((resolve) => {
     dialog.onclose = () => {
       dialog.remove();
+      if (dialog.returnValue === "instead") instead?.run();
       resolve(dialog.returnValue === "yes");
     };
   });

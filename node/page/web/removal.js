@@ -10,7 +10,6 @@ import { may } from "./swarm.js";
 const KINDS = {
   config: ["config", "Its content is deleted."],
   image: ["operator", "To use it again, you have to upload it again."],
-  invitation: ["admin", "Its link stops working. The visitors that it has created stay."],
   network: ["operator", "Services can no longer join it."],
   node: ["admin", "It has to join again to run tasks. Only a worker that is down can be removed here."],
   secret: ["config", "Its content is deleted, and cannot be recovered."],
@@ -82,7 +81,7 @@ export function removeButton(kind, name, { ids = [name], whole = ids[0], next } 
   const onclick = async () => {
     if (isAsking) return;
     isAsking = true;
-    const items = kind === "invitation" ? [] : needsText(await askForNeeds(kind, whole));
+    const items = needsText(await askForNeeds(kind, whole));
     isAsking = false;
     if (!(await confirmed({ title: `${verb} ${kind} ${name}?`, text, action: `${verb} ${kind}`, items }))) return;
     const { hash } = location;

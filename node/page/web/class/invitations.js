@@ -4,12 +4,12 @@ import { copyable, when } from "../account.js";
 import { post } from "../ask.js";
 import { h } from "../dom.js";
 import { poll } from "../poll.js";
-import { removeButton } from "../removal.js";
+import { table } from "../table.js";
 import { plural } from "../words.js";
+import { TEXT, field } from "./form.js";
+import { linkOf, linkState, removeInvitation } from "./link.js";
 
-/** @typedef {{name: string, state: string, problem: string, uses: number, used: number, expires: number | null}} Invitation */
-
-const TEXT = { autocomplete: "off", autocapitalize: "none", spellcheck: "false" };
+/** @import { Invitation } from "./link.js" */
 
 const blank = () => ({ isSending: false, error: "", name: "", link: "", warnings: /** @type {string[]} */ ([]) });
 const form = blank();
@@ -23,22 +23,31 @@ export function invitations(changed) {
   const { value, error } = poll("/api/invitations", changed, 10_000);
   /** @type {import("../expiry.js").Visitor[]} */
   const visitors = poll("/api/visitors", changed, 10_000).value?.visitors ?? [];
-  const withdrawn = new Set(value ? visitors.map((visitor) => visitor.invitation) : []);
-  for (const { name } of value ?? []) withdrawn.delete(name);
-  /** @param {string} name */
-  const classLink = (name) => h("a", { href: `#/class/${name}` }, h("strong", null, name), ` · ${plural(visitors.filter((it) => it.invitation === name).length, "visitor")}`);
+  /** @type {Map<string, number>} */
+  const counts = new Map();
+  for (const { invitation } of visitors) counts.set(invitation, (counts.get(invitation) ?? 0) + 1);
+  const removed = [...counts.keys()].filter((name) => !value?.some((it) => it.name === name));
+  const rows = value && [...value, ...removed.map((name) => ({ name, state: "removed", problem: "", uses: 0, used: 0, expires: null }))];
+  /** @param {Invitation} it */
+  const buttons = (it) => it.state !== "removed" && [
+    h("a", { class: "button quiet", href: `#/class/${it.name}/settings`, "aria-label": `Link and keys of ${it.name}` }, "Link and keys"),
+    removeInvitation(it, changed)];
+  /** @param {Invitation} it */
+  const title = ({ name, problem }) => [
+    h("a", { href: `#/class/${name}` }, name), h("small", null, plural(counts.get(name) ?? 0, "visitor")), problem !== "" && h("small", { class: "bad" }, problem)];
   return h("div", { class: "invitations" },
     error && h("p", { class: "why", role: "alert" }, error),
     creation(changed),
-    value?.length === 0 && withdrawn.size === 0 && h("p", { key: "none", class: "soft" }, "No invitations yet."),
-    h("ul", { class: "things removable" },
-      value?.map(({ name, state, problem, uses, used, expires }) => h("li", { key: name },
-        h("div", null,
-          h("p", null, classLink(name), " ", h("span", { class: "state", "data-is": { open: "good", broken: "bad" }[state] ?? "busy" }, state)),
-          h("p", { class: "soft" }, `${used} of ${uses} uses`, expires && state === "open" && `. The link expires ${when(expires)}`, "."),
-          problem !== "" && h("p", { class: "why" }, problem)),
-        removeButton("invitation", name))),
-      [...withdrawn].map((name) => h("li", { key: name }, h("p", null, classLink(name), " ", h("span", { class: "state", "data-is": "busy" }, "withdrawn"))))),
+    (rows || !error) && table({
+      id: "invitations", label: "Invitations", rows, key: (it) => it.name, sort: "Name", empty: "No invitations yet.",
+      columns: [
+        { title: "Name", value: (it) => it.name, cell: title },
+        { title: "Link", value: (it) => it.state, cell: (it) => linkState(it.state) },
+        { title: "Seats taken", kind: "number", wide: true, value: (it) => it.used, cell: (it) => it.uses > 0 && `${it.used} of ${it.uses}` },
+        { title: "Expires", kind: "time", wide: true, value: (it) => it.expires, cell: (it) => !["closed", "removed"].includes(it.state) && (it.expires ? when(it.expires) : "never") },
+        { title: "Actions", kind: "actions", cell: buttons },
+      ],
+    }, changed),
     h("p", { class: "command" }, h("code", null, "skep invite ls")));
 }
 
@@ -63,8 +72,6 @@ function creation(changed) {
     const compose = /** @type {HTMLTextAreaElement} */ (target.form?.elements.namedItem("starter"));
     compose.value = target.value && starterOf(target.value);
   };
-  /** @type {(text: string, input: object) => unknown} */
-  const field = (text, input) => h("label", null, text, h("input", { ...TEXT, ...input }));
   return h("details", { key: "new", class: "create" },
     h("summary", null, "Create an invitation"),
     h("form", { class: "deploy", onsubmit: (/** @type {SubmitEvent} */ event) => create(event, changed) },
@@ -99,8 +106,8 @@ async function create(event, changed) {
   Object.assign(form, { isSending: true, error: "" });
   changed();
   try {
-    const { name, origin, token, warnings } = await post("/api/invitations", request);
-    Object.assign(form, { name, warnings, link: `${origin || location.origin}/invite#${token}` });
+    const created = await post("/api/invitations", request);
+    Object.assign(form, { name: created.name, warnings: created.warnings, link: linkOf(created) });
     fields.reset();
   } catch (/** @type {any} */ error) {
     form.error = error.message;

@@ -2,7 +2,7 @@
 
 import { h } from "../dom.js";
 
-/** @typedef {{name: string, each: number, total: number, used: number, visitors: Record<string, number>}} Lent */
+/** @typedef {{name: string, url: string, secret: string, allow: string[], each: number, total: number, used: number, visitors: Record<string, number>}} Lent */
 
 /** The requests of the whole class. @param {Lent[]} lent */
 export const classUse = (lent) => lent.length > 0 &&
@@ -14,6 +14,8 @@ export function visitorUse(lent, visitor) {
   return own.length > 0 && h("span", { class: "use" }, own.map(({ name, visitors, each }) => count(name, visitors[visitor], each)));
 }
 
+/** @param {number} used @param {number} limit */
+export const requests = (used, limit) => h("span", { class: used < limit ? "" : "spent" }, `${used}/${limit}${used < limit ? "" : ", spent"}`);
+
 /** @param {string} name @param {number} used @param {number} limit */
-const count = (name, used, limit) =>
-  h("span", { key: name, class: used < limit ? "" : "spent" }, `${name} ${used}/${limit}${used < limit ? "" : ", spent"}`);
+const count = (name, used, limit) => h("span", { key: name }, `${name} `, requests(used, limit));

@@ -10,10 +10,12 @@ import { poll } from "../poll.js";
 import { perform } from "../removal.js";
 import { portUrls } from "../routes.js";
 import { signOutButton } from "../signout.js";
-import { byName, link, swarm, tasksBy } from "../swarm.js";
+import { byName, link, may, swarm, tasksBy } from "../swarm.js";
 import { ago, cause, health, plural } from "../words.js";
 import { causeOf, faultOf, followLogs } from "./failures.js";
 import { invitations } from "./invitations.js";
+import { update } from "./link.js";
+import { settings } from "./settings.js";
 import { classUse, visitorUse } from "./upstreams.js";
 
 /** @import { Visitor, Visitors } from "../expiry.js" */
@@ -30,17 +32,37 @@ await new Promise((onload, onerror) =>
 
 /** @param {string | undefined} name @param {() => void} changed */
 export function view(name, changed) {
-  const [title, actions, content] = name ? classroom(name, changed) : ["Invitations", null, invitations(changed)];
+  const [title, actions, content] = !name ? ["Invitations", null, invitations(changed)]
+    : location.hash.split("/")[3] === "settings" ? linkAndKeys(name, changed) : classroom(name, changed);
   document.title = `${title} · Skep`;
   return h("main", { key: `class ${name}`, class: "class" },
     h("header", null,
       h("a", { class: "brand", href: name ? "#/class" : "#/", "aria-label": name ? "Back to the invitations" : "Back to the overview" },
         "‹", h("img", { src: "/skep.svg", alt: "", width: 26, height: 26 })),
-      h("h1", null, title),
+      h("h1", { id: "title", tabindex: -1 }, title),
       (link.state === "lost" || link.trouble) && h("span", { class: "state", role: "status", "data-is": "bad" }, "reconnecting"),
       actions,
       signOutButton()),
     content);
+}
+
+/** @param {string} name @param {() => void} changed */
+const linkAndKeys = (name, changed) => [
+  `Link and keys of ${name}`,
+  h("a", { key: "other", class: "button quiet", href: `#/class/${name}` }, "Follow the class"),
+  settings(name, (all) => timeControls(name, all, changed), changed)];
+
+/** @param {string} name @param {Visitors} all @param {() => void} changed */
+function timeControls(name, all, changed) {
+  /** @param {{target: HTMLSelectElement}} event */
+  const onchange = ({ target }) => {
+    extension = target.value;
+    changed();
+  };
+  return all.visitors.length > 0 && [
+    h("label", { key: "by" }, "Extend by ", h("select", { onchange, value: extension }, Object.keys(MINUTES).map((text) => h("option", null, text)))),
+    h("button", { key: "extend", type: "button", class: "quiet", onclick: () => extendAll(name, all) }, "Extend all"),
+  ];
 }
 
 /** @param {import("../expiry.js").VisitorService} service @param {number} now */
@@ -64,16 +86,12 @@ function classroom(name, changed) {
   const collect = () => download(name, `/api/visitors/download${query}`).then(
     () => say("Downloaded. Running a project trusts its author; see its README.txt. If a project could not be read, MISSING.txt in the archive says why."),
     (error) => say(`Not downloaded: ${error.message}`, "bad"));
-  /** @param {{target: HTMLSelectElement}} event */
-  const onchange = ({ target }) => {
-    extension = target.value;
-    changed();
-  };
-  const actions = visitors.length > 0 && [
-    h("p", { class: "soft", role: "status" }, plural(visitors.length, "visitor"), troubled > 0 && `, ${troubled} with an error`),
-    h("label", null, "Extend by ", h("select", { onchange, value: extension }, Object.keys(MINUTES).map((text) => h("option", null, text)))),
-    h("button", { type: "button", class: "quiet", onclick: () => extend(visitors, now) }, "Extend all"),
-    h("button", { type: "button", onclick: collect }, "Download all"),
+  const actions = [
+    value && visitors.length > 0 && [
+      h("p", { class: "soft", role: "status" }, plural(visitors.length, "visitor"), troubled > 0 && `, ${troubled} with an error`),
+      timeControls(name, value, changed),
+      h("button", { type: "button", onclick: collect }, "Download all")],
+    may("admin") && h("a", { key: "other", class: "button quiet", href: `#/class/${name}/settings` }, "Link and keys"),
   ];
   return [`Visitors of ${name}`, actions, [
     error && h("p", { key: "error", class: "why", role: "alert" }, error),
@@ -122,6 +140,18 @@ async function reset(name, revision) {
   const text = "The app gets the starter's code and settings again. Its data stays, and its saves stay in the editor's history.";
   if (!(await confirmed({ title: `Reset ${name} to the starter?`, text, action: "Reset" }))) return;
   await perform(`Returning ${name} to the starter.`, () => post("/api/revisions", { stack: name, revision }));
+}
+
+/** @param {string} name @param {Visitors} all */
+async function extendAll(name, all) {
+  const now = nowOf(all);
+  try {
+    const { extended } = await update(name, { extend: `${MINUTES[/** @type {keyof typeof MINUTES} */ (extension)]}m` });
+    say(`Gave ${plural(extended, "visitor")} ${extension} more.`);
+  } catch {
+    // The invitation may be removed, or a manager older. This sets the same times, and reports its own errors.
+    await extend(all.visitors, now);
+  }
 }
 
 /** Adds the chosen time. An expired visitor is resumed, but a suspended one is not. @param {Visitor[]} visitors @param {number} now */
