@@ -59,7 +59,7 @@ await button(host, "Create invitation").click();
 await host.getByRole("alert").filter({ hasText: "could not save in the editor" }).waitFor();
 await host.getByLabel("Template").selectOption("class");
 await button(host, "Create invitation").click();
-const link = await host.locator(".copyable pre").textContent();
+let link = await host.locator(".copyable pre").textContent();
 await inspect(host, "invitations");
 await host.getByRole("link", { name: "monday" }).click();
 
@@ -204,6 +204,27 @@ await host.locator(".seats li").nth(2).waitFor({ state: "detached" });
 await inspect(host, "class");
 await host.setViewportSize(PHONE);
 await inspect(host, "class-phone");
+
+console.log("the host lends a key, adds a seat, and closes and renews the link");
+await host.getByRole("link", { name: "Link and keys" }).click();
+await host.getByText("Lend a key", { exact: true }).click();
+for (const [label, value] of [["Name in the apps", "api"], ["The API's URL", "https://api.test"], ["Requests of the class", "50"], ["Key", "not-a-real-key"]]) {
+  await host.getByLabel(label, { exact: true }).fill(value);
+}
+await button(host, "Lend key").click();
+await host.getByRole("alert").filter({ hasText: "is above the total of 50" }).waitFor();
+await host.getByLabel("Seats, including those taken").fill("31");
+await button(host, "Save limits").click();
+await host.getByText("2 of 31 seats taken").waitFor();
+await button(host, "Remove monday").click();
+await host.getByRole("dialog").getByText("upstream api is no longer lent to 2 visitors").waitFor();
+await button(host, "Close link instead").click();
+await host.getByText("The link no longer works").waitFor();
+await confirm(host, "Renew link");
+link = await host.locator(".copyable pre").textContent();
+await inspect(host, "class-settings");
+assert.match(skep("invite usage monday"), /api +ann +0\/100/);
+await host.getByRole("link", { name: "Follow the class" }).click();
 
 console.log("the editor warns, and after the end both the visitor and the host get the code");
 await replace(ann, "last try", "never saved");
