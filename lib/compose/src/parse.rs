@@ -5,6 +5,7 @@
 //!
 //! The parser is saphyr-parser, which reports lines and distinguishes `0444` from `"0444"`.
 
+mod indentation;
 pub(crate) mod spaces;
 
 use std::collections::BTreeMap;
@@ -193,6 +194,11 @@ pub(crate) fn parse(text: &str) -> Result<Node, ComposeError> {
     }
     let mut reader = Reader::new(text);
     let root = reader.document().map_err(|error| at_tab(error, text));
+    if root.is_err()
+        && let Some(text) = indentation::corrected(text)
+    {
+        return parse(&text);
+    }
     let error_line = root.as_ref().err().and_then(|error| error.line);
     reader.spaces.check(error_line.unwrap_or(reader.line))?;
     let root = root?;

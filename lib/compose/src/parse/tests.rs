@@ -32,6 +32,15 @@ fn quotes_and_tags_make_text() {
 }
 
 #[test]
+fn brackets_may_have_any_indentation() {
+    for list in ["[\n    \"é\", y\n  ]", "[\r\n\"é\",\r\ny\r\n]", "[é,\n  y]"] {
+        let text = format!("a:\n  b: {list}\n  c: {{\n  d: 1\n  }}\ne: |\n  ]\n");
+        assert_eq!(value(&text), json!({"a": {"b": ["é", "y"], "c": {"d": 1}}, "e": "]\n"}));
+    }
+    assert!(message("a:\n  b: [\"x\",\n  c: 1\n").starts_with("yaml: line "));
+}
+
+#[test]
 fn a_key_that_is_there_twice_is_refused_with_both_lines() {
     assert_eq!(
         message("s:\n  a: 1\n  a: 2\n  b: 3\n  a: 4"),
