@@ -116,8 +116,10 @@ pub enum Need {
 impl Need {
     /// The capabilities that these imports suggest. The component may never use them.
     pub fn of(imports: &[String]) -> Vec<Self> {
+        let has = |prefix: &str| imports.iter().any(|import| import.starts_with(prefix));
+        // A preview 1 module gets its sockets from Skep's extension.
         let wanted =
-            |need: &Self| imports.iter().any(|import| import.starts_with(need.interface()));
+            |need: &Self| has(need.interface()) || (*need == Self::Sockets && has("skep:preview1@"));
         [Self::Sockets, Self::HttpRequests, Self::HttpClient].into_iter().filter(wanted).collect()
     }
 
@@ -175,6 +177,7 @@ mod tests {
                 &[Need::Sockets, Need::HttpClient],
             ),
             (&["wasi_snapshot_preview1"], &[]),
+            (&["wasi_snapshot_preview1", "skep:preview1@0.1.0"], &[Need::Sockets]),
         ] {
             let imports: Vec<_> = imports.iter().map(|&import| import.to_owned()).collect();
             assert_eq!(Need::of(&imports), needs, "{imports:?}");
