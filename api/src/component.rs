@@ -118,8 +118,9 @@ impl Need {
     pub fn of(imports: &[String]) -> Vec<Self> {
         let has = |prefix: &str| imports.iter().any(|import| import.starts_with(prefix));
         // A preview 1 module gets its sockets from Skep's extension.
-        let wanted =
-            |need: &Self| has(need.interface()) || (*need == Self::Sockets && has("skep:preview1@"));
+        let wanted = |need: &Self| {
+            has(need.interface()) || (*need == Self::Sockets && has("skep:preview1@"))
+        };
         [Self::Sockets, Self::HttpRequests, Self::HttpClient].into_iter().filter(wanted).collect()
     }
 

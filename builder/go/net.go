@@ -121,6 +121,9 @@ func (fd *netFD) fromHost(address skep.Address) Addr {
 	return &TCPAddr{IP: ip, Port: port}
 }
 
+// Socket options have no effect. Libraries such as MySQL's driver give up if one fails.
+func withoutEffect(error) error { return nil }
+
 func toHost(address sockaddr) skep.Address {
 	if tcp, _ := address.(*TCPAddr); tcp != nil {
 		return hostAddress(tcp.IP, tcp.Port)

@@ -7,18 +7,28 @@ import (
 	"syscall"
 )
 
+// The runtime's own table has no entries in WASI.
+var ignored = map[int]bool{}
+
+func ignore(signal int) {
+	ignored[signal] = true
+	skep.Signal = deliverStop
+}
+
 func watchStop() {
-	skep.Signal = func() bool {
-		for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT} {
-			handlers.Lock()
-			isWanted := handlers.ref[signal] > 0
-			handlers.Unlock()
-			if isWanted {
-				process(signal)
-				return true
-			}
-		}
-		return false
-	}
+	skep.Signal = deliverStop
 	skep.WatchStop()
+}
+
+func deliverStop() bool {
+	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT} {
+		handlers.Lock()
+		isWanted := handlers.ref[signal] > 0
+		handlers.Unlock()
+		if isWanted {
+			process(signal)
+			return true
+		}
+	}
+	return ignored[int(syscall.SIGTERM)]
 }

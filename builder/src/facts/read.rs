@@ -34,7 +34,7 @@ const TEXT_EXTENSIONS: [&str; 20] = [
     "cfg", "cjs", "cts", "in", "js", "json", "jsonc", "jsx", "lock", "lockb", "mjs", "mts", "rb",
     "sh", "toml", "ts", "tsx", "txt", "wit", "yaml",
 ];
-const TEXT_NAMES: [&str; 3] = [".yarnrc.yml", "config.yml", "go.mod"];
+const TEXT_NAMES: [&str; 4] = [".yarnrc.yml", "app.env", "config.yml", "go.mod"];
 /// A compose file is often above its projects, as with `services/web`.
 const COMPOSE_LEVELS: usize = 3;
 

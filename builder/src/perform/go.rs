@@ -35,6 +35,8 @@ struct Toolchain {
 struct Overlay {
     directory: TempDir,
     replaced: BTreeMap<PathBuf, PathBuf>,
+    /// How many files the directory has.
+    written: usize,
 }
 
 pub(super) async fn build(job: &Job<'_>, facts: &Facts, request: Request<'_>) -> Result<Artifact> {
@@ -52,15 +54,21 @@ pub(super) async fn build(job: &Job<'_>, facts: &Facts, request: Request<'_>) ->
         .map_err(|it| it.within(&format!("cannot build {}", job.name)))?;
     let packages = ask(job, command(job, "go").args(list)).await?;
     let is_too_old = minor.is_some_and(|it| it < *TESTED.start());
-    if go::needs_edits(&packages) && is_too_old {
-        (job.note)(&format!("Warning: {} cannot open sockets with {version}; {INSTALL}", job.name));
-    } else if go::needs_edits(&packages) {
+    if go::needs_edits(&packages) && !is_too_old {
         let module = build_adapted(job, toolchain, &packages, &target).await?;
         return with_files(job, facts, request, module);
     }
     let name = Path::new(job.target).file_name().unwrap_or("app".as_ref());
     let module = job.context.join(format!("{}.wasm", name.to_string_lossy()));
-    compile(job, command(job, "go"), None, &target, &module).await.map(Artifact::Component)
+    let module = compile(job, command(job, "go"), None, &target, &module).await?;
+    if go::needs_edits(&packages) {
+        let lack = format!("{} cannot open sockets with {version}", job.name);
+        if go::listens(&module) {
+            return Err(Error::new(format!("{lack}, and it is a server")).hint(INSTALL));
+        }
+        (job.note)(&format!("Warning: {lack}; {INSTALL}"));
+    }
+    Ok(Artifact::Component(module))
 }
 
 fn command(job: &Job<'_>, program: impl AsRef<Path>) -> Command {
@@ -111,7 +119,7 @@ async fn build_adapted(
     target: &str,
 ) -> Result<Vec<u8>> {
     let directory = TempDir::with_prefix("skep-go-")?;
-    let mut overlay = Overlay { directory, replaced: BTreeMap::new() };
+    let mut overlay = Overlay { directory, replaced: BTreeMap::new(), written: 0 };
     let mut go = command(job, "go");
     // Go refuses an overlay in its module cache, where it also keeps the toolchains that it downloads.
     if toolchain.is_cached(&toolchain.goroot) {
@@ -173,7 +181,8 @@ impl Toolchain {
 
 impl Overlay {
     fn put(&mut self, path: PathBuf, text: &str) -> Result<()> {
-        let file = self.directory.path().join(self.replaced.len().to_string());
+        self.written += 1;
+        let file = self.directory.path().join(self.written.to_string());
         fs::write(&file, text).map_err(|error| Error::io("cannot write", &file, &error))?;
         self.replaced.insert(path, file);
         Ok(())
@@ -196,17 +205,18 @@ impl Overlay {
     fn adapt_packages(&mut self, toolchain: &Toolchain, packages: &[Package]) -> Result<String> {
         let (mut names, mut replacements) = (String::new(), String::new());
         for package in packages {
-            let Some(file) = package.addition(&text) else { continue };
+            let Some((file, code)) = package.addition(&text) else { continue };
             let (name, mut directory) = (&package.import_path, package.dir.clone());
             if toolchain.is_cached(&directory) {
                 // The module gets a place in the project, where it exists only in the overlay.
-                let place = format!(".skep/{name}");
-                directory = toolchain.gomod.with_file_name("").join(&place);
-                self.mirror(&package.dir, &directory)?;
-                self.replaced.insert(directory.join("go.mod"), package.module.go_mod.clone());
-                replacements += &format!("\nreplace {name} => ./{place}\n");
+                let (module, project) = (&package.module, toolchain.gomod.with_file_name(""));
+                let place = format!(".skep/{}", module.path);
+                self.mirror(&module.dir, &project.join(&place))?;
+                self.replaced.insert(project.join(&place).join("go.mod"), module.go_mod.clone());
+                replacements += &format!("\nreplace {} => ./{place}\n", module.path);
+                directory = project.join(".skep").join(name);
             }
-            self.put(directory.join(ADDED), file)?;
+            self.put(directory.join(file), code)?;
             names += &format!(", {name}");
         }
         if !replacements.is_empty() {

@@ -1,14 +1,16 @@
 //! What a Go program needs to use the network, judged from the packages that `go list` reports.
 //!
 //! Go's library has no sockets in WASI. The files of `builder/go/` add them through Go's `-overlay`,
-//! so nothing changes on disk. Each edit must match exactly once, or the build fails.
+//! so nothing changes on disk. The build fails if an edit does not apply.
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
+use serde_json::{Value, json};
 
 use crate::diagnostics::{Error, Result};
+use crate::facts::Facts;
 
 /// The minor versions of Go 1 with which the edits are tested.
 pub(crate) const TESTED: RangeInclusive<u32> = 22..=26;
@@ -28,8 +30,11 @@ pub(crate) const LIBRARY: [(&str, &str); 6] = [
     ("time", include_str!("../../go/time.go")),
 ];
 
+/// The result of setting a socket option, and the only text that an edit may find several times.
+const NO_OPTION: &str = "syscall.ENOPROTOOPT";
+
 /// A file of the standard library, a text in it, and its replacement, in which `$0` is that text.
-pub(crate) const EDITS: [[&str; 3]; 17] = [
+pub(crate) const EDITS: [[&str; 3]; 19] = [
     ["net/net_fake.go", "func socket(", "func inProcessSocket("],
     ["net/fd_fake.go", "type netFD struct {", "$0 isAccepted bool"],
     ["net/fd_fake.go", "newFD(\"tcp\", d)", "acceptedFD(d)"],
@@ -41,10 +46,8 @@ pub(crate) const EDITS: [[&str; 3]; 17] = [
     ],
     ["net/lookup_unix.go", "Resolver) lookupHost(", "Resolver) lookupHostWithDNS("],
     ["net/lookup_unix.go", "Resolver) lookupIP(", "Resolver) lookupIPWithDNS("],
-    // These options have no effect, but MySQL's driver gives up if one fails.
-    ["net/sockopt_fake.go", "keepalive bool) error {", "$0 return nil"],
-    ["net/tcpsockopt_stub.go", "noDelay bool) error {", "$0 return nil"],
-    ["net/tcpsock.go", "SetKeepAlivePeriod(d time.Duration) error {", "$0 return nil"],
+    ["net/sockopt_fake.go", NO_OPTION, "withoutEffect($0)"],
+    ["net/tcpsockopt_stub.go", NO_OPTION, "withoutEffect($0)"],
     ["net/http/server.go", "conn) serve(ctx context.Context) {", "$0 noteServer(c.server)"],
     // Both would spin, because they wait for a thread.
     ["os/signal/signal_unix.go", "watchSignalLoop = loop", "watchSignalLoop = watchStop"],
@@ -56,8 +59,14 @@ pub(crate) const EDITS: [[&str; 3]; 17] = [
         "opts.Roots = rootsFor(opts.DNSName)",
     ],
     ["time/zoneinfo_wasip1.go", "func initLocal(", "func initWithoutZone("],
-    // The runtime would index a table without entries.
-    ["os/signal/signal_unix.go", "return signal_ignored(uint32(sig))", "return false"],
+    ["os/signal/signal_unix.go", "signal_ignored(uint32(sig))", "ignored[sig]"],
+    ["os/signal/signal_unix.go", "signal_ignore(uint32(sig))", "ignore(sig)"],
+    ["os/signal/signal_unix.go", "signal_enable(uint32(sig))", "delete(ignored, sig)"],
+    [
+        "os/sys_bsd.go",
+        "name, err = syscall.Sysctl(\"kern.hostname\")",
+        "if name, _ = syscall.Getenv(\"HOSTNAME\"); name == \"\" { name = \"localhost\" }",
+    ],
 ];
 
 /// Packages that define a function for each system, and in some versions not for WASI.
@@ -65,6 +74,9 @@ const GAPS: [(&str, &str, &str); 2] = [
     ("github.com/lib/pq", "userCurrent(", include_str!("../../go/pq.go")),
     ("github.com/sirupsen/logrus", "isTerminal(", include_str!("../../go/logrus.go")),
 ];
+
+/// Fiber imports this package, whose file of the same name makes Unix's system calls.
+const REUSEPORT: &str = "github.com/valyala/fasthttp/reuseport";
 
 /// Without cgo, it compiles to a driver that only returns errors.
 const SQLITE: &str = "github.com/mattn/go-sqlite3";
@@ -86,6 +98,8 @@ pub(crate) struct Package {
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(crate) struct Module {
+    pub(crate) path: String,
+    pub(crate) dir: PathBuf,
     pub(crate) go_mod: PathBuf,
 }
 
@@ -97,11 +111,15 @@ impl Package {
         names.iter().map(move |name| read(&self.dir.join(name)))
     }
 
-    /// The file that it lacks for WASI.
-    pub(crate) fn addition(&self, read: Read<'_>) -> Option<&'static str> {
+    /// The name and text of the file that it needs for WASI.
+    pub(crate) fn addition(&self, read: Read<'_>) -> Option<(&'static str, &'static str)> {
+        if self.import_path == REUSEPORT {
+            let is_used = self.go_files.iter().any(|it| it == "reuseport.go");
+            return is_used.then_some(("reuseport.go", include_str!("../../go/reuseport.go")));
+        }
         let (_, call, file) = GAPS.into_iter().find(|(name, ..)| *name == self.import_path)?;
         let code = String::from_iter(self.texts(&self.go_files, read));
-        (code.contains(call) && !code.contains(&format!("func {call}"))).then_some(file)
+        (code.contains(call) && !code.contains(&format!("func {call}"))).then_some((ADDED, file))
     }
 
     /// A package whose build constraints mention cgo can do without it.
@@ -126,6 +144,32 @@ pub(crate) fn minor_version(version: &str) -> Option<u32> {
 /// Any other program is built with Go's own library, and so runs on any host.
 pub(crate) fn needs_edits(packages: &[Package]) -> bool {
     packages.iter().any(|it| ["net", "os/signal"].contains(&it.import_path.as_str()))
+}
+
+/// Whether a module can open a TCP listener. Go keeps the names of all linked functions.
+pub(crate) fn listens(module: &[u8]) -> bool {
+    let name = b"net.(*sysListener).listenTCP";
+    module.windows(name.len()).any(|it| it == name)
+}
+
+/// Gives the generated service its env files as secrets, if it has a library that reads them.
+pub(crate) fn add_env_files(facts: &Facts, compose: &mut Value) {
+    let manifest = facts.text("go.mod").unwrap_or_default();
+    if !["dotenv", "gotenv", "viper"].iter().any(|name| manifest.contains(name)) {
+        return;
+    }
+    let mut secrets = Vec::new();
+    for (file, source) in [(".env", "dotenv"), ("app.env", "app-env")] {
+        let is_own = facts.entry(Path::new(file)).is_some_and(|it| it.link.is_none());
+        if is_own && facts.text(file).is_some_and(|it| !it.trim().is_empty()) {
+            compose["secrets"][source] = json!({ "file": file });
+            secrets.push(json!({ "source": source, "target": format!("/{file}") }));
+        }
+    }
+    let services = compose["services"].as_object_mut().filter(|_| !secrets.is_empty());
+    for service in services.into_iter().flat_map(|it| it.values_mut()) {
+        service["secrets"] = secrets.clone().into();
+    }
 }
 
 /// `packages` were listed with cgo turned on.
@@ -166,7 +210,8 @@ pub(crate) fn main_package(packages: &[Package]) -> Result<&Package> {
 /// The text of a file of [`EDITS`], with those edits. Its lines keep their numbers.
 pub(crate) fn edit(file: &str, mut text: String, version: &str) -> Result<String> {
     for [_, old, new] in EDITS.into_iter().filter(|[name, ..]| *name == file) {
-        if text.matches(old).count() != 1 {
+        let count = text.matches(old).count();
+        if count == 0 || (count > 1 && old != NO_OPTION) {
             let (first, last) = TESTED.into_inner();
             let old = old.trim();
             return Err(Error::new(format!(
@@ -188,8 +233,6 @@ pub(crate) fn is_data(path: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     /// Each file's name is its text.
@@ -225,10 +268,24 @@ mod tests {
     }
 
     #[test]
+    fn fibers_listener_is_replaced() {
+        let list = packages(json!([{"ImportPath": REUSEPORT, "GoFiles": ["reuseport.go"]}]));
+        assert_eq!(list[0].addition(&read).map(|(name, _)| name), Some("reuseport.go"));
+    }
+
+    #[test]
+    fn only_a_module_that_links_a_listener_is_a_server() {
+        assert!(listens(b"\0net.(*sysListener).listenTCP\0"));
+        assert!(!listens(b"\0net.(*sysDialer).dialTCP\0net.(*sysListener).listenUDP\0"));
+    }
+
+    #[test]
     fn an_edit_must_match_once() {
         let edited = |text: &str| edit("net/net_fake.go", text.to_owned(), "go1.99").ok();
         assert_eq!(edited("func socket()").as_deref(), Some("func inProcessSocket()"));
         assert_eq!(["", "func socket() func socket()"].map(edited), [None, None]);
+        let options = edit("net/sockopt_fake.go", NO_OPTION.repeat(2), "go1.99").unwrap();
+        assert_eq!(options.matches("withoutEffect(").count(), 2);
         let versions = ["go1.20", "go1.26.3", "go1.27rc1", "devel"].map(minor_version);
         assert_eq!(versions, [Some(20), Some(26), Some(27), None]);
     }

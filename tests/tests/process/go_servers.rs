@@ -112,8 +112,9 @@ fn a_go_server_uses_the_network_and_finishes_its_requests() -> Result<()> {
         [("plain", "A=1", "began"), ("graceful", "GRACEFUL=1", "down: <nil>")]
     {
         let port = free_port()?;
-        let flags =
-            format!("-e {variable} -e TZ=Europe/Berlin -p {port}:3000 --stop-grace-period 9m");
+        let flags = format!(
+            "-e {variable} -e TZ=Europe/Berlin -e HOSTNAME=ada -p {port}:3000 --stop-grace-period 9m"
+        );
         let create = format!("service create --name {name} {flags} probe:1");
         daemon.run_within(daemon.client().args(create.split(' ')), LIMIT)?.ok()?;
         wait_for("the server", || http::get(port, "/peer"), |it| it.body.contains("127.0.0.1:"))?;
@@ -122,6 +123,8 @@ fn a_go_server_uses_the_network_and_finishes_its_requests() -> Result<()> {
             ("/get?http://localhost:3000/pages/index.txt", "a page"),
             ("/get?http://localhost:3001", "refused"),
             ("/udp", "ping!"),
+            ("/contracts", "[]"),
+            ("/hostname", "ada"),
             ("/zones", "01:00 09:00"),
             ("/nested", "parsed"),
         ] {

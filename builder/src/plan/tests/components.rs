@@ -66,6 +66,19 @@ fn a_rust_server_gets_the_env_file_that_it_reads_as_a_secret() {
 }
 
 #[test]
+fn a_go_server_gets_the_env_files_that_it_reads_as_secrets() {
+    for (files, expected) in [
+        ("go.mod>require github.com/joho/godotenv v1|.env>A=1|app.env>", [true, false]),
+        ("go.mod>require github.com/spf13/viper v1|app.env>A=1", [false, true]),
+        ("go.mod>module a|.env>A=1", [false, false]),
+    ] {
+        let project = project(files);
+        let text = stack::generated::compose_file(&read(project.path(), ""), None).unwrap();
+        assert_eq!(["\"/.env\"", "\"/app.env\""].map(|it| text.contains(it)), expected, "{text}");
+    }
+}
+
+#[test]
 fn a_component_project_needs_no_compose_file() {
     for (files, expected) in [
         ("Cargo.toml>|a.wasm>", Some("Cargo.toml")),

@@ -63,6 +63,8 @@ func main() {
 	http.Handle("/pages/", http.FileServer(http.Dir(".")))
 	handle("/get", get)
 	handle("/udp", datagram)
+	handle("/contracts", contracts)
+	handle("/hostname", func(*http.Request) (any, error) { return os.Hostname() })
 	handle("/panic", func(*http.Request) (any, error) { panic("on purpose") })
 	handle("/peer", func(r *http.Request) (any, error) { return r.RemoteAddr, nil })
 	handle("/echo", func(r *http.Request) (any, error) {
