@@ -16,6 +16,8 @@ use crate::{image, out};
 
 /// The tag under which a dry run loads an image for the managers to check.
 const TRIAL_TAG: &str = "skep-dry-run";
+const FOR_SOCKETS: &str = "upgrade the nodes, or use `GOOS=wasip1 GOARCH=wasm go build` and \
+    `skep image load` for a program that can do without them";
 
 /// What images are built for.
 #[derive(Clone, Copy)]
@@ -53,6 +55,11 @@ pub(super) async fn load_all(
             Purpose::Any => "",
         };
         let (line, digest) = load(client, &tag, artifact, unchanged).await?;
+        match Box::pin(lacking_sockets(client, &tag)).await {
+            Some(text) if stack.is_empty() => out::note(&format!("Warning: {text}; {FOR_SOCKETS}")),
+            Some(text) => return Err(CliError::new(text).hint(FOR_SOCKETS)),
+            None => {}
+        }
         let mut request = pb::RecordBuildRequest::default();
         (request.stack, request.name, request.digest) = (stack.to_owned(), tag.clone(), digest);
         match client.revisions().record_build(request).await {
@@ -151,6 +158,20 @@ pub(in crate::stack) async fn check_entry_script(client: &Client, owner: &str) -
         .hint("upgrade all managers first")),
         _ => Ok(()),
     }
+}
+
+/// An earlier manager accepts a Go program with Skep's sockets, and then its tasks are rejected.
+async fn lacking_sockets(client: &Client, tag: &str) -> Option<String> {
+    let level = client.node().info(pb::InfoRequest {}).await.ok()?.into_inner().feature_level;
+    if !(1..CHILDREN_LEVEL).contains(&level) {
+        return None;
+    }
+    let image = loaded_image(client, tag).await?;
+    image.imports.iter().any(|it| it.starts_with("skep:preview1@")).then(|| {
+        format!(
+            "the sockets and signals of the Go program {tag} need feature level {CHILDREN_LEVEL}, and the swarm has {level}"
+        )
+    })
 }
 
 async fn warn_of_ignored_rules(client: &Client) {
