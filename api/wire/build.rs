@@ -43,7 +43,7 @@ const RELEASED: &str = include_str!("released.txt");
 
 /// The unary calls that were added to a released service. Their server methods have a default,
 /// so that implementations of the released trait still compile.
-const ADDED_CALLS: [&str; 18] = [
+const ADDED_CALLS: [&str; 21] = [
     "acknowledge_problem",
     "close_invitation",
     "confirm_rollback",
