@@ -2,29 +2,28 @@
 
 import assert from "node:assert/strict";
 
-import { inspect, launch, open, skep } from "./harness.mjs";
+import { inspect, launch, navigate, open, skep } from "./harness.mjs";
 
 const browser = await launch();
 const admin = await open(browser, skep("ui"), { viewport: { width: 1366, height: 768 } });
-const go = (page, name) => page.getByRole("navigation").getByRole("link", { name, exact: true }).click();
 const button = (within, name) => within.getByRole("button", { name, exact: true });
 const dialog = admin.getByRole("dialog");
 
 console.log("a volume is current, and its backup has a time and a command");
-await go(admin, "Volumes");
+await navigate(admin, "Volumes");
 await admin.getByRole("row", { name: /shop_data.*current/ }).waitFor();
 await inspect(admin, "records-volumes");
 await button(admin, "Remove shop_data").click();
 await dialog.getByText("Needed by service shop_db (running), which prevents the removal").waitFor();
 await admin.keyboard.press("Escape");
-await go(admin, "Backups");
+await navigate(admin, "Backups");
 await admin.getByRole("row", { name: "shop_data" }).locator("time").waitFor();
 await button(admin, "shop_data").press("Enter");
 await admin.getByText(/^skep restore volume shop_data@\S+ --key-file backup.key$/).waitFor();
 await inspect(admin, "records-backups");
 
 console.log("a token is shown once, and a viewer gets no link to tokens");
-await go(admin, "Tokens");
+await navigate(admin, "Tokens");
 await admin.getByText("Create a token").press("Enter");
 await admin.getByLabel("Name", { exact: true }).fill("vera");
 await admin.keyboard.press("Enter");
@@ -34,11 +33,11 @@ await inspect(admin, "records-tokens");
 process.env.SKEP_TOKEN = token;
 const viewer = await open(browser, skep("ui"));
 delete process.env.SKEP_TOKEN;
-await go(viewer, "Volumes");
+await navigate(viewer, "Volumes");
 await viewer.getByRole("row", { name: "shop_data" }).waitFor();
 assert.equal(await viewer.getByRole("link", { name: /Tokens|Audit/ }).or(button(viewer, "Remove shop_data")).count(), 0);
-await go(admin, "Volumes");
-await go(admin, "Tokens");
+await navigate(admin, "Volumes");
+await navigate(admin, "Tokens");
 await button(admin, "Revoke vera").click();
 assert.ok(!(await admin.content()).includes(token));
 await dialog.getByText("The manager knows of nothing that needs it.").waitFor();
@@ -46,7 +45,7 @@ await button(dialog, "Revoke token").click();
 await button(viewer, "Sign in").waitFor();
 
 console.log("the audit log is filtered");
-await go(admin, "Audit log");
+await navigate(admin, "Audit log");
 await admin.getByRole("searchbox").fill("access vera");
 await admin.getByText(/^2 of \d+$/).waitFor();
 assert.deepEqual(await admin.locator("tbody li").allTextContents(), ["remove access vera", "create access vera"]);

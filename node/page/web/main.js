@@ -49,10 +49,10 @@ const PAGES = new Map(Object.entries({
   configs: () => things("configs", soon),
   secrets: () => things("secrets", soon),
   images: () => things("images", soon),
-  volumes: () => things("volumes", soon),
-  backups: () => things("backups", soon),
-  tokens: () => things("tokens", soon),
-  audit: () => things("audit", soon),
+  volumes: () => load("./records/pages.js")?.volumes(soon),
+  backups: () => load("./records/pages.js")?.backups(soon),
+  tokens: () => load("./records/pages.js")?.tokens(soon),
+  audit: () => load("./records/pages.js")?.audit(soon),
 }));
 
 /** The modules of the views that take the whole window. */

@@ -1,13 +1,14 @@
-// The pages of configs, secrets and images, and the loader of those in `records/`.
+// The pages of configs, secrets and images, and the parts that those in `records/` share with them.
 
 import { rotateAct } from "./acts.js";
 import { h } from "./dom.js";
+import { alert, command, serviceLinks, time } from "./parts.js";
 import { poll } from "./poll.js";
 import { needsPath, needsText, removeButton } from "./removal.js";
 import { newSecret } from "./secrets.js";
 import { link, may, sorted, swarm } from "./swarm.js";
 import { table } from "./table.js";
-import { ago, bytes } from "./words.js";
+import { bytes } from "./words.js";
 
 /** @typedef {{name: string, created: number, size: number, text: string, whole: boolean}} File */
 /** @typedef {{name: string, created: number, size: number, kind: string, digest: string, tags: string[], imports: string[], shared: boolean}} Image */
@@ -15,34 +16,22 @@ import { ago, bytes } from "./words.js";
 
 /** A list is also read again when its page opens, and after an action or an event. */
 const INTERVAL_MS = 60_000;
-/** The services that a cell names. */
-const NAMED_MAX = 3;
 
 /** The mark at which each list was read. @type {Map<string, string>} */
 const marks = new Map();
 /** The keys of the rows whose details are shown. @type {Set<string>} */
 const opened = new Set();
-/** @type {Record<string, Page> | "loading" | "failed" | undefined} */
-let records;
 
 window.addEventListener("hashchange", () => [marks, opened].forEach((each) => each.clear()));
 
 /**
  * The title and content of `#/configs` and its like.
- * @param {string} kind
+ * @param {"configs" | "secrets" | "images"} kind
  * @param {() => void} changed
  * @returns {[string, unknown]}
  */
 export function things(kind, changed) {
-  if (kind === "configs" || kind === "secrets") return files(kind, changed);
-  if (kind === "images") return images(changed);
-  if (typeof records === "object") return records[kind](changed);
-  if (!records) {
-    records = "loading";
-    import("./records/pages.js").then(({ pages }) => (records = pages), () => (records = "failed")).then(changed);
-  }
-  const title = kind === "audit" ? "Audit log" : kind[0].toUpperCase() + kind.slice(1);
-  return [title, records === "failed" ? problem("This page did not load. Reload it.") : h("p", { class: "soft" }, "Loading …")];
+  return kind === "images" ? images(changed) : files(kind, changed);
 }
 
 /**
@@ -57,12 +46,6 @@ export function listed(path, changed, mark = lastEvent()) {
 }
 
 const lastEvent = () => [...swarm.event.values()].filter((event) => event.kind !== "container").at(-1)?.id ?? "";
-
-/** @param {string | null} text */
-export const problem = (text) => (text ? h("p", { key: "problem", class: "why", role: "alert" }, text) : null);
-
-/** @param {string} text */
-export const command = (text) => h("p", { key: "command", class: "command", tabindex: 0 }, h("code", null, text));
 
 /** @param {string} key */
 export const isOpen = (key) => opened.has(key);
@@ -82,7 +65,7 @@ export function opener(key, text, changed) {
 }
 
 /** @type {import("./table.js").Column<{created?: number}>} */
-export const CREATED = { title: "Created", kind: "time", wide: true, value: (row) => row.created, cell: ({ created }) => (created ? ago(created) : "") };
+export const CREATED = { title: "Created", kind: "time", wide: true, value: (row) => row.created, cell: ({ created }) => (created ? time(created) : "") };
 /** @type {import("./table.js").Column<{size: number}>} */
 const SIZE = { title: "Size", kind: "number", wide: true, value: (row) => row.size, cell: (row) => bytes(row.size) };
 
@@ -106,17 +89,16 @@ function needs(kind, name, changed) {
 function files(kind, changed) {
   const [label, one] = /** @type {const} */ ({ configs: ["Configs", "config"], secrets: ["Secrets", "secret"] })[kind];
   const { value: rows, error } = listed(`/api/${kind}`, changed);
-  /** @type {Map<string, string[]>} */
+  /** @type {Map<string, {id: string, name: string}[]>} */
   const users = new Map();
   for (const service of sorted("service")) {
-    for (const name of service[kind]) users.set(name, (users.get(name) ?? []).concat(service.name));
+    for (const name of new Set(service[kind])) {
+      if (!users.has(name)) users.set(name, []);
+      users.get(name)?.push(service);
+    }
   }
   /** @param {File} row */
-  const services = ({ name }) => {
-    const all = users.get(name) ?? [];
-    if (all.length === 0) return h("span", { class: "soft" }, "none");
-    return all.slice(0, NAMED_MAX).join(", ") + (all.length > NAMED_MAX ? ` and ${all.length - NAMED_MAX} more` : "");
-  };
+  const services = ({ name }) => users.get(name) ?? [];
   /** @param {File} row */
   const below = ({ name, text, whole }) => isOpen(name) && h("div", { class: "details" },
     needs(one, name, changed),
@@ -125,7 +107,7 @@ function files(kind, changed) {
   /** @type {import("./table.js").Table<File>["columns"]} */
   const columns = [
     { title: "Name", value: (row) => row.name, cell: ({ name }) => opener(name, name, changed) },
-    { title: "Services", value: (row) => users.get(row.name)?.join(" "), cell: services },
+    { title: "Services", value: (row) => services(row).map(({ name }) => name).join(" "), cell: (row) => serviceLinks(services(row)) },
     kind === "configs" && SIZE,
     CREATED,
     may("config") && { title: "Actions", kind: "actions", cell: ({ name }) => removeButton(one, name) },
@@ -133,7 +115,7 @@ function files(kind, changed) {
   return [label, [
     kind === "secrets" && h("p", { class: "soft" }, "Only names are shown. Only tasks can read a secret's content."),
     kind === "secrets" && newSecret(changed),
-    problem(error),
+    alert(error),
     (rows || !error) && table({ id: kind, label, rows, key: (row) => row.name, sort: "Name", columns, below, empty: `No ${kind} yet.` }, changed),
     command(`skep ${one} ls`),
   ]];
@@ -164,7 +146,7 @@ function images(changed) {
     may("operator") && { title: "Actions", kind: "actions", cell: remove },
   ];
   return ["Images on this manager", [
-    problem(error),
+    alert(error),
     (rows || !error) && table({ id: "images", label: "Images", rows, key: (row) => row.name, sort: "Name", columns, below, empty: "No images here yet." }, changed),
     command("skep image ls"),
   ]];

@@ -2,7 +2,8 @@
 
 import { h } from "../dom.js";
 import { command, panel, serviceLinks } from "../parts.js";
-import { sorted, swarm } from "../swarm.js";
+import { removeButton } from "../removal.js";
+import { may, sorted, swarm } from "../swarm.js";
 import { table } from "../table.js";
 import { hue, plural } from "../words.js";
 import { calls } from "./usage.js";
@@ -42,6 +43,7 @@ export function graph(changed) {
           title: "Calls in the last hour", wide: true,
           cell: ({ talk }) => talk.slice(0, TALK_SHOWN).map(([from, to, count]) => h("p", null, `${swarm.service.get(from).name} → ${swarm.service.get(to).name}: ${plural(count, "call")}`)),
         },
+        may("operator") && { title: "Actions", kind: "actions", cell: ({ id, name }) => name !== "ingress" && removeButton("network", name, { ids: [id] }) },
       ],
     }, changed),
     command("skep network ls"),

@@ -3,11 +3,12 @@
 import { copyable, when } from "../account.js";
 import { post } from "../ask.js";
 import { h } from "../dom.js";
+import { alert, badge, command } from "../parts.js";
 import { expire } from "../poll.js";
 import { removeButton } from "../removal.js";
 import { may } from "../swarm.js";
 import { table } from "../table.js";
-import { CREATED, command, listed, problem } from "../things.js";
+import { CREATED, listed } from "../things.js";
 import { dated, exact } from "./date.js";
 
 /** @typedef {{id: string, name: string, role: string, stack: string | null, templates: string[] | null, expires: number | null, created: number}} Token */
@@ -40,7 +41,7 @@ export function tokens(changed) {
     return stack ? `stack ${stack}` : "whole swarm";
   };
   /** @param {Token} row */
-  const expiry = ({ expires }) => (!expires ? "never" : expires > Date.now() ? when(expires) : h("span", { class: "state", "data-is": "bad" }, "expired"));
+  const expiry = ({ expires }) => (!expires ? "never" : expires > Date.now() ? when(expires) : badge("bad", "expired"));
   /** @type {import("../table.js").Table<Token>["columns"]} */
   const columns = [
     { title: "Name", value: (row) => row.name, cell: (row) => [row.name, h("small", { class: "on-phone" }, `${row.role}, ${scope(row)}`)] },
@@ -53,7 +54,7 @@ export function tokens(changed) {
   return ["Tokens", [
     h("p", { class: "soft" }, "A token signs in to the web UI, the CLI and Docker's API. Client certificates and the tokens of tenants are listed too."),
     newToken(changed),
-    problem(error),
+    alert(error),
     (rows || !error) && table({ id: "tokens", label: "Tokens", rows, key: (row) => row.id, sort: "Name", columns, empty: "No tokens yet." }, changed),
     command("skep access ls"),
   ]];
@@ -88,7 +89,7 @@ function newToken(changed) {
         h("label", null, "Role", h("select", { name: "role" }, Object.entries(ROLES).map(([value, text]) => h("option", { value }, `${value}: ${text}`)))),
         h("label", null, "Only for this stack", h("input", { ...TEXT, name: "stack", placeholder: "Optional" })),
         h("label", null, "Expires after", h("input", { ...TEXT, name: "expires", placeholder: "Optional: 12h or 30d" })),
-        problem(form.error),
+        alert(form.error),
         h("button", null, "Create token"))),
     form.token !== "" && h("section", {
       key: `token ${form.name}`, class: "differences", "aria-label": "New token", tabindex: -1,
@@ -121,7 +122,7 @@ export function audit(changed) {
   const tools = h("button", { key: "refresh", type: "button", class: "quiet", onclick: () => (expire(), changed()) }, "Refresh");
   return ["Audit log", [
     h("p", { class: "soft" }, "Managers keep the last 1,000 changes by users, and 100 more for each tenant. Filter by a user, an object or a date."),
-    problem(error),
+    alert(error),
     (rows || !error) && table({ id: "audit", label: "Entries", rows, key: (row) => row.id, columns, tools, empty: "No changes yet." }, changed),
     command("skep events --audit"),
   ]];

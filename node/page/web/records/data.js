@@ -2,10 +2,11 @@
 
 import { copyable } from "../account.js";
 import { h } from "../dom.js";
+import { alert, badge, command } from "../parts.js";
 import { removeButton } from "../removal.js";
 import { link, may, swarm } from "../swarm.js";
 import { table } from "../table.js";
-import { CREATED, command, isOpen, listed, opener, problem } from "../things.js";
+import { CREATED, isOpen, listed, opener } from "../things.js";
 import { ago, plural } from "../words.js";
 import { dated } from "./date.js";
 
@@ -50,7 +51,7 @@ export function volumes(changed) {
     {
       title: "Copy", value: (row) => [word(row), row.earlier, row.move].join(" "),
       cell: (row) => [
-        h("span", { class: "state", "data-is": row.earlier ? "busy" : "good" }, word(row)),
+        badge(row.earlier ? "busy" : "good", word(row)),
         [row.earlier, row.move].map((note) => note && h("small", null, note))],
     },
     { title: "Running tasks", kind: "number", wide: true, value: (row) => row.tasks, cell: (row) => row.tasks ?? "unknown" },
@@ -60,7 +61,7 @@ export function volumes(changed) {
   return ["Volumes", [
     h("p", { class: "soft" }, "Tasks use the current copy of a volume. An earlier copy stays on a node that the volume has left.",
       !link.stack && may("operator") && [" To remove a copy on another node, run ", h("code", null, "skep volume rm"), " there."]),
-    problem(error),
+    alert(error),
     warnings(value?.warnings),
     (value || !error) && table({
       id: "volumes", label: "Volumes", rows: value?.copies, key: (row) => `${row.node} ${row.name}`, sort: "Name", columns, empty: "No volumes yet.",
@@ -75,7 +76,7 @@ export function backups(changed) {
   const { value, error } = listed("/api/backups", changed, "");
   if (value && !value.enabled) {
     return ["Backups", [
-      problem(error),
+      alert(error),
       warnings(value.warnings),
       h("p", null, h("strong", null, "Continuous backups are not enabled."), " An administrator creates a key, keeps it outside the swarm, and chooses a directory or a bucket:"),
       copyable("skep backup keygen -o backup.key > backup.pub\nskep backup enable /mnt/backups --recipient backup.pub", "commands"),
@@ -98,11 +99,11 @@ export function backups(changed) {
     { title: "Last proven", kind: "time", wide: true, value: (row) => row.proven, cell: ({ proven }) => (proven ? ago(proven) : "never") },
     {
       title: "Status", value: (row) => `${row.status} ${row.error}`,
-      cell: ({ status, error }) => [h("span", { class: "state", "data-is": GRADES[status] ?? "bad" }, status), error !== "" && h("small", null, error)],
+      cell: ({ status, error }) => [badge(GRADES[status] ?? "bad", status), error !== "" && h("small", null, error)],
     },
   ];
   return ["Backups", [
-    problem(error ? `${value ? "This status is outdated: " : ""}${error}` : value?.error),
+    alert(error ? `${value ? "This status is outdated: " : ""}${error}` : value?.error),
     warnings(value?.warnings),
     value && h("p", { key: "settings", class: "soft" }, "Backed up to ", h("code", null, value.target),
       ` every ${period(value.interval)}, and stores continuously. Backups are kept for ${period(value.retention)}. Select a name for the command that restores it.`),

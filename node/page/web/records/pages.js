@@ -1,9 +1,7 @@
-// The pages that `things.js` loads on first use.
+// The pages of volumes, backups, tokens and the audit log, which load together.
 
-import { audit, tokens } from "./access.js";
-import { backups, volumes } from "./data.js";
+export { audit, tokens } from "./access.js";
+export { backups, volumes } from "./data.js";
 
 await new Promise((onload, onerror) =>
   document.head.append(Object.assign(document.createElement("link"), { rel: "stylesheet", href: "/records/style.css", onload, onerror })));
-
-export const pages = { audit, backups, tokens, volumes };
