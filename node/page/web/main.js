@@ -45,6 +45,7 @@ const PAGES = new Map(Object.entries({
   routes: () => load("./pages/routes.js")?.routes(soon),
   networks: () => load("./pages/graph.js")?.graph(soon),
   stores: (id) => load("./pages/stores.js")?.stores(id, soon),
+  class: () => load("./class/view.js")?.list(soon),
   tenants: (id) => load("./pages/tenants.js")?.tenants(id, soon),
   configs: () => things("configs", soon),
   secrets: () => things("secrets", soon),
@@ -55,7 +56,7 @@ const PAGES = new Map(Object.entries({
   audit: () => load("./records/pages.js")?.audit(soon),
 }));
 
-/** The modules of the views that take the whole window. */
+/** The modules of the views that take the whole window. Their addresses have an ID. */
 const WINDOWS = new Map([["code", "./editor/view.js"], ["class", "./class/view.js"]]);
 const modules = new Map();
 
@@ -75,9 +76,10 @@ function show() {
   if (link.state === "refused") return render(app, door());
   const [kind, id, tab] = place();
   const isOpen = link.state !== "opening";
-  const whole = WINDOWS.has(kind) && load(WINDOWS.get(kind));
+  const isWindow = id && WINDOWS.has(kind);
+  const whole = isWindow && load(WINDOWS.get(kind));
   if (whole && isOpen) return render(app, whole.view(id, soon));
-  const found = isOpen && kind && !WINDOWS.has(kind) && (PAGES.get(kind) ?? (() => notFound("page")))(id, tab);
+  const found = isOpen && kind && !isWindow && (PAGES.get(kind) ?? (() => notFound("page")))(id, tab);
   const isHome = isOpen && !kind;
   document.title = found ? `${found[0]} · Skep` : "Skep";
   render(app,

@@ -30,14 +30,16 @@ let extension = "1 hour";
 await new Promise((onload, onerror) =>
   document.head.append(Object.assign(document.createElement("link"), { rel: "stylesheet", href: "/class/style.css", onload, onerror })));
 
-/** @param {string | undefined} name @param {() => void} changed */
+/** `#/class`, which is an ordinary page. @param {() => void} changed */
+export const list = (changed) => ["Invitations", invitations(changed)];
+
+/** @param {string} name @param {() => void} changed */
 export function view(name, changed) {
-  const [title, actions, content] = !name ? ["Invitations", null, invitations(changed)]
-    : location.hash.split("/")[3] === "settings" ? linkAndKeys(name, changed) : classroom(name, changed);
+  const [title, actions, content] = location.hash.split("/")[3] === "settings" ? linkAndKeys(name, changed) : classroom(name, changed);
   document.title = `${title} · Skep`;
   return h("main", { key: `class ${name}`, class: "class" },
     h("header", null,
-      h("a", { class: "brand", href: name ? "#/class" : "#/", "aria-label": name ? "Back to the invitations" : "Back to the overview" },
+      h("a", { class: "brand", href: "#/class", "aria-label": "Back to the invitations" },
         "‹", h("img", { src: "/skep.svg", alt: "", width: 26, height: 26 })),
       h("h1", { id: "title", tabindex: -1 }, title),
       (link.state === "lost" || link.trouble) && h("span", { class: "state", role: "status", "data-is": "bad" }, "reconnecting"),
