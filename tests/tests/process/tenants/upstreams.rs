@@ -151,7 +151,12 @@ fn replace_link(size: usize) -> Result<()> {
         let visitors = Vec::from_iter(names.iter().map(|name| scope.spawn(move || work(name))));
         let renewed = close_and_renew(&run, &leaked, size + 1);
         is_over.store(true, Ordering::Relaxed);
-        (renewed, Result::<Vec<_>>::from_iter(visitors.into_iter().map(|it| it.join().unwrap())))
+        (
+            renewed,
+            Result::<Vec<_>>::from_iter(
+                visitors.into_iter().map(|it| it.join().expect("no panic")),
+            ),
+        )
     });
     let (token, sent) = (renewed?, counts?.iter().sum::<usize>());
     assert_eq!(tasks()?, before);
