@@ -5,7 +5,9 @@
 //! lease or the session ends. Output that nobody asks for makes it wait.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::extract::State;
@@ -13,7 +15,7 @@ use axum::routing::post;
 use axum::{Extension, Json, Router};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use futures_util::{StreamExt, stream};
+use futures_util::{Stream, StreamExt, stream};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -90,6 +92,17 @@ struct Call {
     keys: String,
 }
 
+/// The compiler cannot prove that a call with a bare trait object is `Send`.
+struct Inputs(stream::BoxStream<'static, pb::CommandInput>);
+
+impl Stream for Inputs {
+    type Item = pb::CommandInput;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_next_unpin(context)
+    }
+}
+
 pub(crate) fn router(api: Api) -> Router {
     Router::new()
         .route("/api/exec", post(start))
@@ -142,7 +155,7 @@ async fn start_stand_in(
     });
     // The leader removes the job when this stream ends.
     let stopped = listing.command.stop.clone().cancelled_owned();
-    let sent = stream::iter([first]).chain(heartbeats).take_until(stopped).boxed();
+    let sent = Inputs(stream::iter([first]).chain(heartbeats).take_until(stopped).boxed());
     let call = Box::pin(api.commands().run_command(sent)).await;
     let mut messages = Box::new(call.map_err(refused)?.into_inner());
     let job = messages.message().await.map_err(refused)?.unwrap_or_default();
