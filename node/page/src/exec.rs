@@ -149,13 +149,12 @@ async fn start_stand_in(
     (start.service, start.args) = (service, words);
     start.env.push(format!("{SKEP_ENTRY_SCRIPT}={}", script.encode()));
     first.start = Some(start);
-    let heartbeats = stream::repeat(()).then(|()| async {
-        tokio::time::sleep(HEARTBEAT_PERIOD).await;
-        pb::CommandInput::default()
-    });
     // The leader removes the job when this stream ends.
-    let stopped = listing.command.stop.clone().cancelled_owned();
-    let sent = Inputs(stream::iter([first]).chain(heartbeats).take_until(stopped).boxed());
+    let heartbeats = stream::unfold(listing.command.stop.clone(), |stop| async move {
+        stop.run_until_cancelled(tokio::time::sleep(HEARTBEAT_PERIOD)).await?;
+        Some((pb::CommandInput::default(), stop))
+    });
+    let sent = stream::iter([first]).chain(heartbeats);
     let call = Box::pin(api.commands().run_command(sent)).await;
     let mut messages = Box::new(call.map_err(refused)?.into_inner());
     let job = messages.message().await.map_err(refused)?.unwrap_or_default();
