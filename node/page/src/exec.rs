@@ -5,9 +5,7 @@
 //! lease or the session ends. Output that nobody asks for makes it wait.
 
 use std::collections::BTreeMap;
-use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::extract::State;
@@ -15,7 +13,7 @@ use axum::routing::post;
 use axum::{Extension, Json, Router};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -90,17 +88,6 @@ struct Call {
     hidden: bool,
     #[serde(default)]
     keys: String,
-}
-
-/// The compiler cannot prove that a call with a bare trait object is `Send`.
-struct Inputs(stream::BoxStream<'static, pb::CommandInput>);
-
-impl Stream for Inputs {
-    type Item = pb::CommandInput;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_next_unpin(context)
-    }
 }
 
 pub(crate) fn router(api: Api) -> Router {
