@@ -36,7 +36,7 @@ pub(crate) use backup::{
     BackupDrill, BackupEnable, BackupExportVolume, BackupRestore, BackupTarget, Backups,
 };
 pub(crate) use context::{Context, ContextSettings};
-pub(crate) use invite::{Invite, InviteCreate};
+pub(crate) use invite::{Invite, InviteCreate, InviteRenew, InviteRm, InviteUpdate};
 pub(crate) use local::{Build, Cp, Exec, Language, New, PortForward, Run, StarterKind};
 pub(crate) use network::{Network, NetworkCreate};
 pub(crate) use node::{Node, NodeUpdate};
