@@ -14,7 +14,7 @@ case " $* " in
     if [ "$word" = "${CARGO_MANIFEST_DIR:-}/src/lib.rs" ] && [ -d "$copy" ]; then word=$copy/src/lib.rs; fi
     set -- "$@" "$word"
   done
-  set -- "$@" -Clink-arg=--component-type "-Clink-arg=$here/imports.wit"
+  for file in imports.wit tls.wit; do set -- "$@" -Clink-arg=--component-type "-Clink-arg=$here/$file"; done
   ;;
 esac
 exec ${NEXT_RUSTC_WRAPPER:+"$NEXT_RUSTC_WRAPPER"} "$@"

@@ -143,6 +143,9 @@ fn check_authorities(end: usize) -> Result<Daemon> {
             let body = post(port, "/fetch", &format!("https://{HOST}:{server}"))?;
             let sign = if is_trusted { "s_server" } else { "InvalidCertificate" };
             assert!(body.contains(sign), "{name}: {body}");
+            let body = post(port, "/native-tls", &format!("{HOST}:{server}"))?;
+            let sign = if is_trusted { "s_server" } else { "not a trusted authority" };
+            assert!(body.contains(sign), "{name}: {body}");
         }
         assert_eq!(http::get(port, "/roots")?.body, "1");
         assert_eq!(post(port, "/log", "a line")?, "a line");
@@ -243,12 +246,12 @@ fn a_rust_server_that_is_killed_during_writes_keeps_every_acknowledged_row() -> 
 fn a_rust_server_that_cannot_work_is_refused_before_it_compiles() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let manifest = "package = { name = 'old', edition = '2024' }\n[workspace]\n[dependencies]\n\
-                    tokio = { version = '=1.50.0', features = ['full'] }\nnative-tls = '0.2'\nr2d2 = '0.8'";
+                    tokio = { version = '=1.50.0', features = ['full'] }\nopenssl = '0.10'\nr2d2 = '0.8'";
     let (project, files) =
         (daemon.dir().join("app"), [("Cargo.toml", manifest), ("src/main.rs", "")]);
     write_files(&project, &files.map(|(name, text)| (name.to_owned(), text.to_owned())))?;
     let error = build(&daemon, &project)?.refused()?;
-    for part in ["tokio 1.50.0 is older", "(for native-tls) needs OpenSSL", "starts threads"] {
+    for part in ["tokio 1.50.0 is older", "needs OpenSSL", "starts threads"] {
         assert!(error.contains(part) && !error.contains("Compiling"), "{error}");
     }
     Ok(())

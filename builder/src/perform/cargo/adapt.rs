@@ -28,12 +28,13 @@ use crate::perform::tools::{cache_directory, execute, write};
 use crate::plan::rust::{self, Adapter, Package};
 
 const ZIG: &str = include_str!("../../../interpreters/javascript/engine/zig.txt");
-const FILES: [(&str, &str); 8] = [
+const FILES: [(&str, &str); 9] = [
     ("ar.sh", include_str!("../../../adapters/rust/ar.sh")),
     ("cc.sh", include_str!("../../../adapters/rust/cc.sh")),
     ("imports.wit", include_str!("../../../adapters/rust/imports.wit")),
     ("rustc.sh", include_str!("../../../adapters/rust/rustc.sh")),
     ("sqlite.c", include_str!("../../../adapters/rust/sqlite.c")),
+    ("tls.wit", include_str!("../../../../wit/tls/client.wit")),
     ("vfs.c", include_str!("../../../interpreters/python/recipes/sqlite/vfs.c")),
     ("zig.sh", include_str!("../../../adapters/rust/zig.sh")),
     ("zig.txt", ZIG),
@@ -42,6 +43,8 @@ const FLAG_VARIABLES: &str =
     "RUSTFLAGS CARGO_ENCODED_RUSTFLAGS CARGO_BUILD_RUSTFLAGS CARGO_TARGET_WASM32_WASIP2_RUSTFLAGS";
 pub(super) const HINT: &str = "if the error is in a dependency, try `cargo update`; \
     child processes, Unix sockets, `std::os::unix` and C++ are not available in WASI";
+/// Takes the place of the script of openssl-sys, which would look for the library.
+const WITHOUT_OPENSSL: &str = "target.wasm32-wasip2.openssl.rustc-link-lib=[]";
 /// What no build has used for this long is deleted. A copy of tokio has 5 MB, and Zig 300 MB.
 const UNUSED_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
@@ -117,12 +120,16 @@ pub(super) async fn prepare(job: &Job<'_>, of: &Choice<'_>, cargo: &mut Command)
         fs::set_permissions(tools.join(name), fs::Permissions::from_mode(0o755))?;
     }
     for (package, adapter) in &adapted {
-        copy_edited(&tools, package, listed(package), adapter)?;
+        copy_edited(&tools, package, listed(package), Some(*adapter))?;
+    }
+    for package in packages.iter().filter(|it| it.is_unused) {
+        copy_edited(&tools, package, listed(package), None)?;
+        cargo.args(["--config", WITHOUT_OPENSSL]);
     }
     if !job.is_quiet {
         (job.note)(&rust::describe(&adapted, &packages));
     }
-    if packages.iter().any(|package| compiles_c(&metadata, listed(package))) {
+    if packages.iter().any(|it| !it.is_unused && compiles_c(&metadata, listed(it))) {
         install_zig(job, &cache, &tools).await?;
         cargo.env("CC_wasm32_wasip2", tools.join("cc.sh"));
         cargo.env("AR_wasm32_wasip2", tools.join("ar.sh"));
@@ -157,8 +164,8 @@ fn compiles_c(metadata: &Value, package: &Value) -> bool {
     used.into_iter().flatten().any(|it| it["name"] == "cc")
 }
 
-/// `listed` is the package in Cargo's metadata.
-fn copy_edited(tools: &Path, package: &Package, listed: &Value, adapter: &Adapter) -> Result<()> {
+/// `listed` is the package in Cargo's metadata. Without an `adapter`, the copy has no code.
+fn copy_edited(tools: &Path, package: &Package, listed: &Value, adapter: Option<&Adapter>) -> Result<()> {
     let Some(manifest) = listed["manifest_path"].as_str() else {
         return Err(Error::new(format!("Cargo does not list {package}"))
             .hint("run `cargo metadata` to see why"));
@@ -176,7 +183,11 @@ fn copy_edited(tools: &Path, package: &Package, listed: &Value, adapter: &Adapte
         return Ok(());
     }
     let read = |name: &str| fs::read_to_string(source.join(name)).unwrap_or_default();
-    let (edited, draft) = (adapter.apply(&package.version, &read)?, cache::draft(tools)?);
+    let edited = match adapter {
+        Some(adapter) => adapter.apply(&package.version, &read)?,
+        None => [(rust::ROOT, String::new())].into(),
+    };
+    let draft = cache::draft(tools)?;
     let files = ignore::WalkBuilder::new(&source).standard_filters(false).build().flatten();
     for file in files.filter(|it| it.path().is_file()) {
         let to = draft.path().join(file.path().strip_prefix(&source).unwrap_or(file.path()));

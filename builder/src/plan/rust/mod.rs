@@ -27,26 +27,29 @@ use crate::facts::Facts;
 pub(crate) const TREE: &str = "tree --color never --prefix depth --format |{p}|{f}";
 pub(crate) const EDITS: &str = include_str!("../../../adapters/rust/edits.toml");
 /// The files that `module` can name.
-pub(crate) const MODULES: [(&str, &str); 3] = [
+pub(crate) const MODULES: [(&str, &str); 4] = [
+    ("tls.rs", include_str!("../../../adapters/rust/tls.rs")),
     ("appender.rs", include_str!("../../../adapters/rust/appender.rs")),
     ("tokio.rs", include_str!("../../../adapters/rust/tokio.rs")),
     ("authorities.rs", include_str!("../../../adapters/rust/authorities.rs")),
 ];
-const ROOT: &str = "src/lib.rs";
+pub(crate) const ROOT: &str = "src/lib.rs";
 /// With one of these, tokio does not compile for WASI as it is.
 const NATIVE_FEATURES: &str = "fs io-std net process rt-multi-thread signal";
 
 const THREADS: &str = "starts threads, which WASI lacks";
 const NO_SOCKETS: &str = "has no sockets for WASI";
+const NO_OPENSSL: &str = "needs OpenSSL";
 /// A crate, its versions that cannot work, the reason and the fix. `DIRECT` is the project's own
 /// dependency that leads to it.
-const OBSTACLES: [[&str; 4]; 11] = [
+const OBSTACLES: [[&str; 4]; 12] = [
     ["actix-server", "*", THREADS, "use axum, or run the server outside Skep"],
     ["async-io", "*", THREADS, "use DIRECT with tokio, or replace it"],
     ["r2d2", "*", THREADS, "use deadpool or bb8 as the pool"],
     ["sqlx-sqlite", "*", THREADS, "use rusqlite, or sqlx with PostgreSQL or MySQL"],
     ["tokio-rusqlite", "*", THREADS, "call rusqlite in `spawn_blocking`"],
-    ["openssl-sys", "*", "needs OpenSSL", "select rustls in the features of DIRECT"],
+    ["openssl", "*", NO_OPENSSL, "select rustls or native-tls, or replace DIRECT"],
+    ["openssl-sys", "*", NO_OPENSSL, "select rustls or native-tls, or replace DIRECT"],
     ["pq-sys", "*", "needs libpq", "use tokio-postgres, sqlx or diesel-async"],
     ["mysqlclient-sys", "*", "needs libmysqlclient", "use sqlx or diesel-async"],
     ["reqwest", "<0.13", NO_SOCKETS, "change Cargo.toml so that it leads to reqwest 0.13"],
@@ -61,6 +64,8 @@ pub(crate) struct Package {
     features: BTreeSet<String>,
     /// The first of the project's own dependencies that leads to it.
     direct: String,
+    /// It binds OpenSSL only for native-tls, whose edit leaves it without a use.
+    pub(crate) is_unused: bool,
 }
 
 /// The edits of one crate.
@@ -100,20 +105,26 @@ pub(crate) fn adapters() -> Result<Vec<Adapter>> {
 
 /// Reads lines such as `2|bytes v1.0.0|default,std (*)`, and keeps each crate once.
 pub(crate) fn parse_tree(text: &str) -> Vec<Package> {
-    let (mut all, mut direct) = (Vec::<Package>::new(), "");
+    let (mut all, mut path) = (Vec::<Package>::new(), Vec::new());
     for line in text.lines() {
         let Some((depth, rest)) = line.split_once('|') else { continue };
         let Some((package, features)) = rest.rsplit_once('|') else { continue };
         let mut words = package.split(' ');
         let name = words.next().unwrap_or_default();
         let version = words.next().and_then(|it| it.strip_prefix('v')?.parse().ok());
-        let Some(version) = version else { continue };
-        if depth == "0" || depth == "1" {
-            direct = name;
-        }
-        if depth != "0" && !all.iter().any(|it| it.name == name && it.version == version) {
-            let features = features.split([',', ' ']).map(str::to_owned).collect();
-            all.push(Package { name: name.into(), version, features, direct: direct.into() });
+        let (Some(version), Ok(depth)) = (version, depth.parse::<usize>()) else { continue };
+        path.truncate(depth);
+        // The crate openssl is judged by its own users.
+        let is_unused = is_among("openssl openssl-sys", name)
+            && path.last().is_some_and(|user: &&str| is_among("native-tls openssl", user));
+        path.push(name);
+        let Some(direct) = path.get(1).map(|it| (*it).to_owned()) else { continue };
+        let features = features.split([',', ' ']).map(str::to_owned).collect();
+        let package = Package { name: name.into(), version, features, direct, is_unused };
+        match all.iter().position(|it| it.name == name && it.version == package.version) {
+            Some(at) if all[at].is_unused && !is_unused => all[at] = package,
+            Some(_) => {}
+            None => all.push(package),
         }
     }
     all
@@ -143,7 +154,7 @@ pub(crate) fn decide<'a>(
         found.filter(|it| !it.skips_older || package.version >= it.version(0))
     };
     let (mut reasons, mut fixes) = (Vec::new(), Vec::new());
-    for package in packages {
+    for package in packages.iter().filter(|it| !it.is_unused) {
         let Some((reason, fix)) = package.obstacle(adapter(package)) else { continue };
         reasons.push(format!("{package} {reason}"));
         let fix = fix.replace("DIRECT", &package.direct);

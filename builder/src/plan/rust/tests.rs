@@ -26,6 +26,10 @@ fn only_a_program_that_would_not_run_otherwise_is_adapted() {
         assert_eq!(outcome(lines, is_unstable), expected, "{lines}");
     }
     assert_eq!(
+        outcome("1|tokio v1.55.1|fs / 1|native-tls v0.2.18| / 2|openssl-sys v0.9.1|", false),
+        "Adapting tokio 1.55.1 (one thread, signals), native-tls 0.2.18 (the node's TLS) to WASI"
+    );
+    assert_eq!(
         outcome("1|tokio v1.999.0|fs / 1|libsqlite3-sys v0.30.1|bundled (*)", false),
         "Adapting tokio 1.999.0 (one thread, signals; this version is untested), SQLite (locks) to WASI"
     );
@@ -39,9 +43,10 @@ fn a_crate_that_cannot_work_is_named_with_its_fix() {
             "tokio 1.50.0 is older than 1.51.0, the first that Skep adapts: run `cargo update`",
         ),
         (
-            "1|lettre v0.11.0| / 2|native-tls v0.2.0| / 3|openssl-sys v0.9.1| / 1|r2d2 v0.8.10|",
-            "openssl-sys 0.9.1 (for lettre) needs OpenSSL; r2d2 0.8.10 starts threads, which WASI lacks: \
-             select rustls in the features of lettre; use deadpool or bb8 as the pool",
+            "1|native-tls v0.2.18| / 2|openssl v0.10.1| / 3|openssl-sys v0.9.1| / 1|josekit v0.10.0| / \
+             2|openssl v0.10.1| (*) / 1|r2d2 v0.8.10|",
+            "openssl 0.10.1 (for josekit) needs OpenSSL; r2d2 0.8.10 starts threads, which WASI lacks: \
+             select rustls or native-tls, or replace josekit; use deadpool or bb8 as the pool",
         ),
         (
             "1|rumqttc v0.24.0| / 2|rustls-native-certs v0.7.3|",

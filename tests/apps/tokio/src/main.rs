@@ -43,6 +43,8 @@ async fn main() -> std::io::Result<()> {
     let app = app.route("/rows", get(rows).post(insert));
     #[cfg(feature = "tls")]
     let app = app.route("/fetch", any(fetch)).route("/roots", get(roots));
+    #[cfg(feature = "tls")]
+    let app = app.route("/native-tls", any(fetch_natively));
     #[cfg(feature = "clients")]
     let app = clients::add_routes(app);
 
@@ -139,6 +141,19 @@ async fn rows() -> Reply {
 #[cfg(feature = "tls")]
 async fn fetch(url: String) -> Reply {
     Ok(reqwest::Client::builder().build()?.get(url).send().await?.text().await?)
+}
+
+#[cfg(feature = "tls")]
+async fn fetch_natively(address: String) -> Reply {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio_native_tls::{TlsConnector, native_tls};
+    let connector = TlsConnector::from(native_tls::TlsConnector::new()?);
+    let stream = tokio::net::TcpStream::connect(&address).await?;
+    let mut stream = connector.connect(address.split(':').next().unwrap(), stream).await?;
+    stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await?;
+    let mut page = String::new();
+    stream.read_to_string(&mut page).await?;
+    Ok(page)
 }
 
 #[cfg(feature = "tls")]
