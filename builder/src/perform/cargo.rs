@@ -323,7 +323,13 @@ async fn choose(job: &Job<'_>, facts: &Facts, mut all: Vec<Built>) -> Result<Bui
         let file = PathBuf::from(Wash::find(facts).ok()??.output(facts)?);
         preferred(file.file_stem()?.to_str()?, target, &all)
     };
-    let at = match preferred(service, target, &all).or_else(of_wash) {
+    let as_started = || {
+        let manifest: Value = toml::from_str(&facts.text(CARGO)?).ok()?;
+        let started = job.docker.start.and_then(|it| it.binary.as_deref());
+        let wanted = [started, manifest["package"]["default-run"].as_str()];
+        wanted.into_iter().flatten().find_map(|name| preferred(name, target, &all))
+    };
+    let at = match preferred(service, target, &all).or_else(of_wash).or_else(as_started) {
         Some(at) => at,
         None if target.is_empty() => component::choose(job, "Cargo targets", &names).await?,
         None => {

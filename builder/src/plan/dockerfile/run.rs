@@ -274,8 +274,8 @@ impl Run<'_> {
                 let rest = self.beyond_build_script(directory, words);
                 self.script(command, directory, "build", rest)?;
             }
-            ["go", "mod" | "get", ..] | ["cargo", "fetch" | "chef" | "init" | "new", ..] => {}
-            ["go" | "cargo", "build" | "install", ..] => self.compile(directory, words)?,
+            ["go", "mod" | "get", ..] | ["cargo", "fetch" | "init" | "new", ..] => {}
+            ["go" | "cargo", "build" | "install" | "chef", ..] => self.compile(directory, words)?,
             _ => return None,
         }
         Some(())
@@ -404,6 +404,13 @@ impl Run<'_> {
     }
 
     fn compile(&mut self, directory: &Path, words: &[&str]) -> Option<()> {
+        // cargo-chef only fills Docker's cache. Later stages copy its list of dependencies.
+        if words.contains(&"cargo-chef") {
+            return Some(());
+        } else if words[1] == "chef" {
+            self.stage.files.insert(directory.join("recipe.json"), Source::Text(String::new()));
+            return Some(());
+        }
         let manifest = if words[0] == "go" { "go.mod" } else { "Cargo.toml" };
         let (top, source) = directory.ancestors().find_map(|top| {
             let path = top.join(manifest);

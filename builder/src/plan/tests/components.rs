@@ -79,6 +79,18 @@ fn a_go_server_gets_the_env_files_that_it_reads_as_secrets() {
 }
 
 #[test]
+fn a_dockerfile_with_cargo_chef_is_followed_to_its_binary() {
+    let text = "FROM rust AS chef\nRUN cargo install cargo-chef --locked\nWORKDIR /w\n\
+                FROM chef AS plan\nCOPY . .\nRUN cargo chef prepare --recipe-path recipe.json\n\
+                FROM chef\nCOPY --from=plan /w/recipe.json .\nRUN cargo chef cook\nCOPY . .\n\
+                RUN cargo build\nCMD [\"target/debug/api\"]";
+    let (_, start, report) =
+        dockerfiles::plan("Cargo.toml>", text, "", ("A", ""), Default::default()).unwrap();
+    assert_eq!(start.binary.as_deref(), Some("api"));
+    assert!(!report.messages().concat().contains("Dockerfile:"), "{:?}", report.messages());
+}
+
+#[test]
 fn a_component_project_needs_no_compose_file() {
     for (files, expected) in [
         ("Cargo.toml>|a.wasm>", Some("Cargo.toml")),

@@ -90,6 +90,8 @@ pub(crate) struct Start {
     pub(crate) script: Option<String>,
     /// The Go package that the command starts.
     pub(crate) package: Option<String>,
+    /// The file name of the program that it starts, which may be one of several Cargo targets.
+    pub(crate) binary: Option<String>,
 }
 
 impl Start {
@@ -191,6 +193,7 @@ pub(crate) fn decide(
         start.launch.env_file = planner.env_file(context, report);
     }
     let (package, arguments) = super::go::started(layout, &reading.commands).unzip();
+    start.binary = reading.commands.last().map(|it| it.step.program().to_owned());
     native::take_arguments(layout, service, reading.commands, &mut start.launch, report);
     start.package = package;
     if let Some(arguments) = arguments.flatten() {
