@@ -5,6 +5,11 @@ use std::sync::{Arc, Mutex};
 
 use crate::Msg;
 
+/// The crate of this name has no functions for WASI.
+pub(crate) mod symlink {
+    pub(crate) use std::fs::{remove_file as remove_symlink_file, soft_link as symlink_file};
+}
+
 #[derive(Clone)]
 pub(crate) struct Direct(Arc<Mutex<dyn Write + Send>>);
 

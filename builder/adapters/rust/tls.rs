@@ -180,7 +180,8 @@ impl Certificate {
         let mut text = format!("\n{BEGIN}\n");
         for line in self.0.chunks(48) {
             for group in line.chunks(3) {
-                let bits = (0..3).fold(0, |all, at| all << 8 | *group.get(at).unwrap_or(&0) as usize);
+                let bits =
+                    (0..3).fold(0, |all, at| all << 8 | *group.get(at).unwrap_or(&0) as usize);
                 let digit = |at: usize| BASE64[bits >> (18 - 6 * at) & 63] as char;
                 text.extend((0..4).map(|at| if at <= group.len() { digit(at) } else { '=' }));
             }
@@ -211,14 +212,16 @@ impl fmt::Debug for TlsConnector {
 impl TlsConnector {
     pub fn new(builder: &TlsConnectorBuilder) -> Result<Self, Error> {
         let to_1_2 = |it: Protocol| (it as u8).cmp(&(Protocol::Tlsv12 as u8));
-        let (minimum, maximum) = (builder.min_protocol.map(to_1_2), builder.max_protocol.map(to_1_2));
+        let (minimum, maximum) =
+            (builder.min_protocol.map(to_1_2), builder.max_protocol.map(to_1_2));
         if maximum.is_some_and(|it| it.is_lt()) {
             return Error::new("a task needs TLS 1.2 or later");
         }
         let file = std::env::var_os("SSL_CERT_FILE").filter(|_| !builder.disable_built_in_roots);
         let mut authorities = (file.as_ref().map_or(Ok(Vec::new()), std::fs::read))
             .map_err(|error| Error(format!("cannot read SSL_CERT_FILE: {error}")))?;
-        authorities.extend(builder.root_certificates.iter().flat_map(|it| it.0.to_pem().into_bytes()));
+        authorities
+            .extend(builder.root_certificates.iter().flat_map(|it| it.0.to_pem().into_bytes()));
         let mut protocols = Vec::new();
         #[cfg(feature = "alpn")]
         protocols.extend(builder.alpn.iter().map(|it| it.as_bytes().to_vec()));
@@ -265,7 +268,9 @@ pub struct TlsAcceptor(Infallible);
 
 impl TlsAcceptor {
     pub fn new(_: &TlsAcceptorBuilder) -> Result<Self, Error> {
-        Error::new("native-tls cannot accept connections in a task; use rustls, or a route with TLS")
+        Error::new(
+            "native-tls cannot accept connections in a task; use rustls, or a route with TLS",
+        )
     }
 
     pub fn accept<S>(&self, _: S) -> Handshake<S> {
@@ -346,7 +351,9 @@ impl<S: Read + Write> MidHandshakeTlsStream<S> {
         };
         match run(&mut self.0) {
             Ok(()) => Ok(self.0),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => Err(HandshakeError::WouldBlock(self)),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                Err(HandshakeError::WouldBlock(self))
+            }
             Err(error) => Err(HandshakeError::Failure(Error(error.to_string()))),
         }
     }
@@ -419,7 +426,9 @@ impl<S: Read + Write> TlsStream<S> {
     fn pull(&mut self) -> io::Result<()> {
         let mut bytes = [0; CHUNK_MAX];
         match self.stream.read(&mut bytes)? {
-            0 => Err(io::Error::new(ErrorKind::UnexpectedEof, "the server left without closing TLS")),
+            0 => {
+                Err(io::Error::new(ErrorKind::UnexpectedEof, "the server left without closing TLS"))
+            }
             count => Ok(self.session.receive(&bytes[..count])),
         }
     }
@@ -445,7 +454,10 @@ impl<S: Read + Write> Read for TlsStream<S> {
 impl<S: Read + Write> Write for TlsStream<S> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if bytes.len() < self.session.writing {
-            return Err(io::Error::new(ErrorKind::InvalidInput, "a repeated write has fewer bytes"));
+            return Err(io::Error::new(
+                ErrorKind::InvalidInput,
+                "a repeated write has fewer bytes",
+            ));
         } else if self.session.writing == 0 && !bytes.is_empty() {
             self.check()?;
             let (count, mut outcome) = (bytes.len().min(CHUNK_MAX), Default::default());

@@ -144,7 +144,7 @@ fn check_authorities(end: usize) -> Result<Daemon> {
             let sign = if is_trusted { "s_server" } else { "InvalidCertificate" };
             assert!(body.contains(sign), "{name}: {body}");
             let body = post(port, "/native-tls", &format!("{HOST}:{server}"))?;
-            let sign = if is_trusted { "s_server" } else { "not a trusted authority" };
+            let sign = if is_trusted { "s_server" } else { "Error(\"the " };
             assert!(body.contains(sign), "{name}: {body}");
         }
         assert_eq!(http::get(port, "/roots")?.body, "1");

@@ -165,7 +165,12 @@ fn compiles_c(metadata: &Value, package: &Value) -> bool {
 }
 
 /// `listed` is the package in Cargo's metadata. Without an `adapter`, the copy has no code.
-fn copy_edited(tools: &Path, package: &Package, listed: &Value, adapter: Option<&Adapter>) -> Result<()> {
+fn copy_edited(
+    tools: &Path,
+    package: &Package,
+    listed: &Value,
+    adapter: Option<&Adapter>,
+) -> Result<()> {
     let Some(manifest) = listed["manifest_path"].as_str() else {
         return Err(Error::new(format!("Cargo does not list {package}"))
             .hint("run `cargo metadata` to see why"));
