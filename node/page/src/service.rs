@@ -29,7 +29,7 @@ pub(crate) async fn get(
     let is_listed =
         |it: &&ServiceOption| ![Upstream::LABEL, RouteSpec::LABEL].contains(&&*it.label());
     let options = ServiceOption::ALL.iter().filter(is_listed);
-    let options = options.filter_map(|it| Some((it.name, it.value(labels)?)));
+    let options = options.filter_map(|it| Some((it.name, labels.get(&it.label())?)));
     Ok(Json(json!({
         "egress": egress,
         "upstreams": Vec::from_iter(upstreams),

@@ -5,6 +5,8 @@ import { ago } from "./words.js";
 
 /** A cell or a fact names no more services than this. */
 const LINKS_MAX = 12;
+/** A service can have a reason for each of its nodes. The others are folded. */
+const REASONS_MAX = 3;
 const DATE = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
 
 /** @param {string} kind */
@@ -16,8 +18,13 @@ export const badge = (is, text) => h("span", { class: "state", "data-is": is }, 
 /** @param {string | null | undefined} text */
 export const alert = (text) => (text ? h("p", { class: "why", role: "alert" }, text) : null);
 
-/** @param {unknown[]} lines */
-export const why = (lines) => lines.length > 0 && h("ul", { key: "why", class: "why" }, lines.map((line) => h("li", null, line)));
+/** The reasons for a failure, or for a wait if `is` is `busy`. @param {unknown[]} lines @param {string} [is] */
+export function why(lines, is) {
+  const more = lines.length > REASONS_MAX + 1 ? lines.slice(REASONS_MAX) : [];
+  return lines.length > 0 && h("ul", { key: "why", class: "why", "data-is": is },
+    lines.slice(0, lines.length - more.length).map((line) => h("li", null, line)),
+    more.length > 0 && h("li", { key: "more" }, h("details", null, h("summary", null, `${more.length} more`), more.map((line) => h("p", null, line)))));
+}
 
 /** The command that shows or does the same. @param {string} line */
 export const command = (line) => h("p", { key: "command", class: "command" }, h("code", null, line));

@@ -51,8 +51,11 @@ export function nodes(changed) {
           title: "Name", value: name, text: (row) => `${name(row)} ${role(row)} ${labels(row)}`,
           cell: (row) => [h("a", { href: `#/node/${row.id}` }, name(row)), h("small", null, role(row))],
         },
-        { title: "State", value: (row) => states(row).map(([, word]) => word).join(" "), cell: badges },
-        { title: "Last contact", value: (row) => (row.state === "ready" ? Number.MAX_SAFE_INTEGER : (row.seen ?? row.since)), cell: lastContact },
+        {
+          title: "State", value: (row) => states(row).map(([, word]) => word).join(" "),
+          cell: (row) => [badges(row), row.state !== "ready" && h("small", { class: "narrow" }, "seen ", lastContact(row))],
+        },
+        { title: "Last contact", wide: true, value: (row) => (row.state === "ready" ? Number.MAX_SAFE_INTEGER : (row.seen ?? row.since)), cell: lastContact },
         { title: "Skep", wide: true, value: (row) => row.engine, cell: (row) => row.engine },
         { title: "Tasks", kind: "number", wide: true, value: (row) => row.tasks, cell: (row) => row.tasks },
         hasTargets && { title: "Runs", wide: true, value: (row) => versions(row).join(" "), cell: (row) => versions(row).map((text) => h("p", null, text)) },

@@ -76,13 +76,13 @@ const lines = (items) => items.map((item) => h("p", null, item));
 
 /**
  * @param {any} service
- * @param {{why: string[], note?: string | null}} state
+ * @param {{is: string, why: string[], note?: string | null}} state
  * @param {() => void} changed
  */
 function tasks(service, state, changed) {
   const { update } = service;
   return [
-    why(state.why),
+    why(state.why, state.is),
     state.note && h("p", { key: "note", class: "soft" }, state.note),
     summary({
       Image: !service.external && image(service.image),
