@@ -31,7 +31,6 @@ fn classroom() -> Result<(Daemon, u16, String)> {
     let args = args.split(' ').map(str::to_owned).collect();
     let daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
     daemon.init_swarm()?;
-    daemon.supply_shell()?;
     daemon.load("rt-http", "web:1")?;
     fs::write(daemon.dir().join("starter.yaml"), "services: {web: {image: 'web:1'}}")?;
     daemon.skep(&["swarm", "update", "--tenant-domain", "demo.test"])?.ok()?;
@@ -48,6 +47,7 @@ fn through_app(port: u16, name: &str, path: &str) -> Result<String> {
 #[test]
 fn visitors_use_a_lent_key_within_their_budgets_and_never_see_it() -> Result<()> {
     let (daemon, port, url) = classroom()?;
+    daemon.supply_shell()?;
     let run =
         |line: &str| daemon.run(daemon.client().current_dir(daemon.dir()).args(line.split(' ')));
     let link = run(&format!(
