@@ -95,7 +95,10 @@ async fn get(client: &Client, task: &str, path: &str, file: &str) -> CliResult<(
     let (task, elsewhere) = find(client, task).await?;
     if let Some(refusal) = elsewhere {
         let copied = Box::pin(get_elsewhere(client, &task, path, file)).await;
-        return copied.map_err(|error| error.hint(refusal.message));
+        if copied.is_err() && Box::pin(remote::is_directory(client, &task, path)).await {
+            return Err(refusal);
+        }
+        return copied;
     }
     if is_directory(client, &task, path).await? {
         let (from, mut to) = (location(&task, path), PathBuf::from(file));

@@ -131,10 +131,7 @@ impl LocalManager for Local {
 
     fn is_image_for_tenants(&self, name: &str) -> bool {
         let view = self.manager.view();
-        // The tenant may be created later, and can then adopt the image like a loaded one.
-        let is_local = skep_api::Reference::parse(name).is_some_and(|it| it.host.is_none());
-        name.split_once('/')
-            .is_some_and(|(stack, _)| is_local || view.tenant_of_stack(stack).is_some())
+        name.split_once('/').is_some_and(|(stack, _)| view.tenant_of_stack(stack).is_some())
             || view.shared_image(name).is_some()
     }
 

@@ -31,10 +31,10 @@ await page.getByRole("row").filter({ has: page.locator("[data-is=bad]") }).getBy
 await openTab(page, "Logs");
 await page.getByRole("log").getByText("ls /etc: shop.conf").first().waitFor();
 
-console.log("a stand-in shows its file");
+console.log("a temporary task shows its file");
 await openTab(page, "Shell");
-await button("Start a stand-in").press("Enter");
-await page.getByText("In a stand-in").waitFor();
+await button("Start a temporary task").press("Enter");
+await page.getByText("In a temporary task").waitFor();
 assert.deepEqual(await run("cat /etc/shop.conf"), ["port = eighty\n"]);
 await inspect(page, "console");
 
@@ -47,7 +47,7 @@ await page.locator(".lead").getByText("1 of 1 running").waitFor();
 console.log("the audit log has the steps, without arguments");
 await navigate(page, "Audit log");
 const entries = page.getByRole("row", { name: "olga" });
-await entries.filter({ hasText: /exec "sh" in task shop-run-\S+, running "cat"/ }).waitFor();
+await entries.filter({ hasText: /exec "sh" in task shop-run-\S+, running cat/ }).waitFor();
 await entries.filter({ hasText: "create service shop-run-" }).waitFor();
 await entries.filter({ hasText: "UpdateService" }).filter({ hasText: "service shop" }).waitFor();
 assert.equal(await entries.filter({ hasText: "shop.conf" }).count(), 0);

@@ -11,9 +11,12 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult};
 
 /// Writes standard input to the path `$1`, or to the name `$2` in that directory. An incomplete file
-/// replaces nothing.
+/// replaces nothing, unless the path is a link.
 const PUT: &str = r#"to=$1; if test -d "$to"; then to=$to/${2:?name a file, not a directory}; fi
-part=$to.skep-cp; if cat >"$part" && mv -- "$part" "$to"; then exit; fi; rm -f -- "$part"; exit 1"#;
+if readlink -- "$to" >/dev/null; then cat >"$to"; exit; fi
+part=$to.skep-cp-$RANDOM$RANDOM
+if test -f "$to"; then : >"$part" && chmod "$(stat -c %a -- "$to")" "$part" 2>/dev/null; fi
+if cat >"$part" && mv -- "$part" "$to"; then exit; fi; rm -f -- "$part"; exit 1"#;
 /// More than any message of the shell. The task decides what it writes there.
 const ERROR_BYTES_MAX: usize = 4096;
 
@@ -28,6 +31,10 @@ pub(super) async fn put(
 
 pub(super) async fn get(client: &Client, task: &str, path: &str, to: impl Write) -> CliResult<()> {
     run(client, task, &["cat", "--", path], io::empty(), to).await
+}
+
+pub(super) async fn is_directory(client: &Client, task: &str, path: &str) -> bool {
+    run(client, task, &["test", "-d", path], io::empty(), io::sink()).await.is_ok()
 }
 
 async fn run(

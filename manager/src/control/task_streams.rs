@@ -36,8 +36,6 @@ use crate::store_jobs::{Job, RunningJob};
 const WAKE_MAX: Duration = Duration::from_secs(30);
 /// How often an open stream looks whether its service is about to scale to zero.
 const KEEP_AWAKE_PERIOD: Duration = Duration::from_millis(250);
-/// The programs of a script that its audit entry names. The log is part of the replicated state.
-const PROGRAMS_MAX: usize = 10;
 
 type UserCall = Call<pb::TaskInput, pb::TaskOutput>;
 /// The open port forwards, by ID. Each belongs to an open call.
@@ -188,13 +186,10 @@ fn request<'a>(
 fn describe(start: &pb::TaskStreamStart, target: &StreamTarget) -> String {
     let (port, task) = (start.port, &target.name);
     let args = start.command.as_ref().map_or(&[][..], |command| command.args.as_slice());
-    let quoted = |program: &String| format!("{:?}", excerpt(program));
-    let inner = programs::of_script(args);
-    let mut named = Vec::from_iter(inner.iter().take(PROGRAMS_MAX).map(quoted));
-    named.extend((inner.len() > PROGRAMS_MAX).then(|| "...".to_owned()));
-    match (args.first().map(quoted), &target.service) {
-        (Some(program), _) if named.is_empty() => format!("exec {program} in task {task}"),
-        (Some(shell), _) => format!("exec {shell} in task {task}, running {}", named.join(", ")),
+    let named = programs::of_script(args).join(", ");
+    match (args.first().map(|program| excerpt(program)), &target.service) {
+        (Some(program), _) if named.is_empty() => format!("exec {program:?} in task {task}"),
+        (Some(shell), _) => format!("exec {shell:?} in task {task}, running {named}"),
         (None, Some((_, service))) => format!("forward port {port} of service {service}"),
         (None, None) => format!("forward port {port} of task {task}"),
     }

@@ -133,7 +133,7 @@ pub trait LocalManager: Send + Sync {
     fn needed_images(&self) -> BTreeSet<Digest>;
     /// The images that no prune may remove, by name or digest.
     fn images_with_dependents(&self) -> Vec<String>;
-    /// Whether the name is shared, or belongs to a present or future tenant.
+    /// Whether the name is a tenant's, or is shared.
     fn is_image_for_tenants(&self, name: &str) -> bool;
     fn check_image_removal(&self, name: &str, image: &ImageRemoval) -> Result<()>;
     /// Refuses to remove or to prune the copy on `node`, in words that `caller` may read.

@@ -39,8 +39,8 @@ const HIDDEN_LEASE: Duration = Duration::from_secs(150);
 const INPUTS_MAX: usize = 16;
 /// One piece: a paste of several lines.
 const INPUT_BYTES_MAX: usize = 64 << 10;
-/// What a stand-in runs instead of its service's program.
-const STAND_IN_COMMAND: [&str; 2] = ["sleep", "86400"];
+/// What a temporary task runs instead of its service's program.
+const TEMPORARY_COMMAND: [&str; 2] = ["sleep", "86400"];
 
 /// Cancelled when the session of a request ends.
 #[derive(Clone)]
@@ -77,7 +77,7 @@ struct Start {
 }
 
 #[derive(Deserialize)]
-struct StandIn {
+struct Temporary {
     service: String,
 }
 
@@ -93,7 +93,7 @@ struct Call {
 pub(crate) fn router(api: Api) -> Router {
     Router::new()
         .route("/api/exec", post(start))
-        .route("/api/exec/stand-in", post(start_stand_in))
+        .route("/api/exec/temporary", post(start_temporary))
         .route("/api/exec/read", post(read))
         .route("/api/exec/write", post(write))
         .route("/api/exec/stop", post(stop))
@@ -123,13 +123,13 @@ async fn start(
 
 /// `skep service run`, with a job that only waits. Commands can run in its task, which has the files and
 /// variables of a service whose own tasks keep failing.
-async fn start_stand_in(
+async fn start_temporary(
     State((api, all)): State<(Api, Commands)>,
     Extension(session): Extension<SessionEnd>,
-    Json(StandIn { service }): Json<StandIn>,
+    Json(Temporary { service }): Json<Temporary>,
 ) -> Reply {
     let (listing, _, texts) = all.reserve(&session)?;
-    let words = Vec::from(STAND_IN_COMMAND.map(str::to_owned));
+    let words = Vec::from(TEMPORARY_COMMAND.map(str::to_owned));
     let mut script = EntryScript::default();
     (script.command, script.task_command) = (words.clone(), words.clone());
     let (mut first, mut start) = (pb::CommandInput::default(), pb::CommandStart::default());

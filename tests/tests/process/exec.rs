@@ -97,7 +97,7 @@ fn a_command_runs_in_a_task_and_ends_with_its_client_or_token() -> Result<()> {
         endless.expect("revoked").map(drop)
     })?;
     let log = shell(&daemon, "skep events --audit --since 1h --until 0s")?;
-    let parts = ["ann", r#"exec "sh" in task app.1."#, r#", running "echo", "sleep""#];
+    let parts = ["ann", r#"exec "sh" in task app.1."#, ", running echo, sleep"];
     let is_entry = |line: &str| parts.iter().all(|part| line.contains(part));
     ensure!(log.lines().any(is_entry) && !log.contains("begun"), "{log}");
 
@@ -196,7 +196,8 @@ fn a_tenant_reaches_only_its_own_tasks_and_a_node_can_refuse_all() -> Result<()>
 fn a_tenant_copies_only_to_and_from_its_own_tasks_and_within_their_limits() -> Result<()> {
     let daemon = with_app()?;
     let ann = skep_tests::Tenant::create(&daemon, "ann", "", &["files"])?;
-    let flags = "--mount type=tmpfs,target=/small,tmpfs-size=1m --stop-grace-period 1ms";
+    let flags = "--mount type=tmpfs,target=/small,tmpfs-size=1m --mount source=ann_data,target=/data \
+                 --stop-grace-period 1ms";
     ann.run(&format!("service create -q --name ann_app {flags} ann/files wait"))?.ok()?;
     shell(&daemon, "mkdir site; echo hello > site/page; head -c 2000000 /dev/zero > large")?;
     for line in ["cp site ann_app.1:/", "cp site/page ann_app.1:/small", "cp ann_app.1:/site back"]
@@ -211,7 +212,8 @@ fn a_tenant_copies_only_to_and_from_its_own_tasks_and_within_their_limits() -> R
     for line in ["cp large app.1:/x".to_owned(), format!("cp {}:/note -", other.trim())] {
         ensure!(ann.run(&line)?.refused()?.contains("not found"), "{line}");
     }
-    ensure!(ann.run("volume export ann_data -o x")?.refused()?.contains("a tenant cannot"));
+    let refusal = ann.run("volume export ann_data -o x")?.refused()?;
+    ensure!(refusal.contains("a tenant cannot"), "{refusal}");
     Ok(())
 }
 

@@ -53,7 +53,7 @@ fn a_command_has_its_users_rights_and_ends_with_its_session() -> Result<()> {
     let endless = json!({ "task": "app", "args": ["sh", "-c", "read a; echo $a$A; sleep 3000"] });
     let viewer = enter(&daemon, "vera", "viewer")?;
     assert_eq!(viewer.ask("POST", "/api/exec", &endless.to_string())?.status, 403);
-    assert_eq!(viewer.ask("POST", "/api/exec/stand-in", r#"{"service":"shop"}"#)?.status, 403);
+    assert_eq!(viewer.ask("POST", "/api/exec/temporary", r#"{"service":"shop"}"#)?.status, 403);
     let has_room = || Ok(daemon.skep(&["exec", "app", "true"])?.code == 0);
     for name in ["interrupts", "stops", "leaves", "revoked"] {
         let user = enter(&daemon, name, "operator")?;
@@ -75,20 +75,20 @@ fn a_command_has_its_users_rights_and_ends_with_its_session() -> Result<()> {
 }
 
 #[test]
-fn a_stand_in_has_the_files_of_a_failing_service_until_it_is_stopped() -> Result<()> {
+fn a_temporary_task_has_the_files_of_a_failing_service_until_it_is_stopped() -> Result<()> {
     let daemon = swarm()?;
     wait_for("the failure", || shell(&daemon, "skep service ps shop"), |it| it.contains("Failed"))?;
     let user = enter(&daemon, "otto", "operator")?;
-    let stand_in = post(&user, "/stand-in", &json!({ "service": "shop" }))?;
-    let job = stand_in["service"].as_str().with_context(|| stand_in.to_string())?;
+    let temporary = post(&user, "/temporary", &json!({ "service": "shop" }))?;
+    let job = temporary["service"].as_str().with_context(|| temporary.to_string())?;
     let state = || {
-        post(&user, "/read", &json!({ "id": stand_in["id"], "hidden": true }))?;
+        post(&user, "/read", &json!({ "id": temporary["id"], "hidden": true }))?;
         shell(&daemon, &format!("skep service ps {job} --format '{{{{.CurrentState}}}}'"))
     };
-    wait_for("the stand-in", state, |state| state.starts_with("Running"))?;
+    wait_for("the temporary task", state, |state| state.starts_with("Running"))?;
     let started = post(&user, "", &json!({ "task": job, "args": ["cat", "/etc/shop.conf"] }))?;
     expect(&user, &started, "port = eighty")?;
-    post(&user, "/stop", &stand_in)?;
+    post(&user, "/stop", &temporary)?;
     wait_for("its removal", || shell(&daemon, "skep service ls"), |it| !it.contains("-run-"))?;
     Ok(())
 }

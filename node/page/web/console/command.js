@@ -1,4 +1,4 @@
-// A command or a stand-in that the manager runs while this page asks for its output.
+// A command or a temporary task that the manager runs while this page asks for its output.
 
 import { api, restart } from "../session.js";
 
@@ -36,7 +36,7 @@ export class Command {
   /** Keeps the input in order. @type {Promise<unknown>} */
   #written;
 
-  /** @param {"" | "/stand-in"} path @param {object} request */
+  /** @param {"" | "/temporary"} path @param {object} request */
   constructor(path, request) {
     /** @type {Promise<{id: string, service: string, warnings: string[]}>} */
     this.started = call(path, request);

@@ -46,6 +46,9 @@ function startedTasks(id) {
 /** @param {string} text @param {() => void} onclick */
 const button = (text, onclick) => h("button", { key: text, type: "button", class: "quiet", onclick }, text);
 
+/** A layout without Latin letters has them in the usual places. @param {KeyboardEvent} event @param {string} letter */
+const isControl = ({ ctrlKey, shiftKey, key, code }, letter) => ctrlKey && !shiftKey && (/^[a-z]$/i.test(key) ? key : code.replace("Key", "")).toLowerCase() === letter;
+
 class CommandLine {
   #shell = new Shell();
   #transcript = new Transcript();
@@ -53,7 +56,7 @@ class CommandLine {
   #command = null;
   #isInterrupted = false;
   /** @type {{command: Command, service: string} | null} */
-  #standIn = null;
+  #temporary = null;
   /** The task that the user chose, and the one that ran the last line. */
   #chosen = "";
   #last = "";
@@ -71,7 +74,7 @@ class CommandLine {
   }
 
   get #tasks() {
-    return startedTasks(this.#standIn?.service ?? this.id);
+    return startedTasks(this.#temporary?.service ?? this.id);
   }
 
   /** @returns {Task | undefined} */
@@ -83,7 +86,8 @@ class CommandLine {
   view() {
     const { entries, isCut } = this.#transcript;
     const isRunning = this.#command !== null;
-    const isSecret = isRunning && entries.at(-1)?.kind === "output" && ASKS_FOR_SECRET.test(entries[entries.length - 1].text.slice(-200));
+    const last = entries.at(-1);
+    const isSecret = isRunning && last?.kind === "output" && ASKS_FOR_SECRET.test(last.parts.at(-1)?.text.slice(-200) ?? "");
     const onsubmit = (/** @type {Event} */ event) => {
       event.preventDefault();
       this.#submit();
@@ -94,7 +98,7 @@ class CommandLine {
       h("div", { class: "screen", role: "log", "aria-label": "Output", tabindex: 0 }, h("div", null,
         entries.length === 0 && h("p", { key: "empty", "data-kind": "note" }, "Try ls, cat FILE or env. Ctrl+C stops a command, and ↑ recalls one."),
         isCut && h("p", { key: "cut", "data-kind": "note" }, "Earlier output is not shown."),
-        entries.map(({ key, kind, text }) => h("p", { key, "data-kind": kind }, text)))),
+        entries.map(({ key, kind, parts }) => h("p", { key, "data-kind": kind }, parts.map((part) => h("span", { key: part.key }, part.text)))))),
       h("form", { onsubmit },
         h("span", { class: "prompt", "aria-hidden": "true" }, isRunning ? "›" : this.#prompt()),
         h("textarea", {
@@ -108,8 +112,8 @@ class CommandLine {
   leave() {
     if (this.#command) this.#transcript.add("note", "Stopped, because the command line was left.");
     this.#command?.stop();
-    this.#standIn?.command.stop();
-    this.#command = this.#standIn = null;
+    this.#temporary?.command.stop();
+    this.#command = this.#temporary = null;
   }
 
   #prompt() {
@@ -120,35 +124,35 @@ class CommandLine {
   #place() {
     const [tasks, task] = [this.#tasks, this.#task];
     const service = swarm.service.get(swarm.task.get(this.id)?.service ?? this.id);
-    const bar = (/** @type {unknown} */ text, /** @type {unknown} */ action) => h("div", { class: "place" }, h("p", null, text), action);
-    if (this.#standIn) {
-      const text = task?.state === "running" ? "In a stand-in: it has the service's image, variables and volumes, but not the failed task's own writes." : "The stand-in is starting …";
-      return bar(text, button("Remove the stand-in", () => (this.leave(), this.changed(), this.#input.focus())));
+    const bar = (/** @type {unknown} */ text, /** @type {unknown} */ action) => h("div", { class: "place" }, h("p", { role: "status" }, text), action);
+    if (this.#temporary) {
+      const text = task?.state === "running" ? "In a temporary task: it has the service's image, variables and volumes, but not the failed task's own writes." : "The temporary task is starting …";
+      return bar(text, button("Remove the temporary task", () => (this.leave(), this.changed(), this.#input.focus())));
     }
     const onchange = (/** @type {{target: HTMLSelectElement}} */ { target }) => ((this.#chosen = target.value), this.changed());
     const where = tasks.length > 1
       ? h("label", null, "In task ", h("select", { onchange, value: task?.id }, tasks.map((each) => h("option", { key: each.id, value: each.id }, taskName(each)))))
       : task ? `In task ${taskName(task)}.` : service?.asleep ? "A command wakes the service." : service?.id === this.id ? "No task is running." : "This task is not running.";
-    const needsStandIn = service && !service.asleep && (!task || service.failing);
-    return bar([where, needsStandIn && " A stand-in has the service's files, and does not start its program."],
-      needsStandIn && button("Start a stand-in", () => this.#startStandIn(service.id)));
+    const needsTemporary = service && !service.asleep && (!task || service.failing);
+    return bar([where, needsTemporary && " A temporary task has the service's files, and does not start its program."],
+      needsTemporary && button("Start a temporary task", () => this.#startTemporary(service.id)));
   }
 
   /** @param {string} service */
-  async #startStandIn(service) {
-    const standIn = (this.#standIn = { command: new Command("/stand-in", { service }), service: "" });
-    standIn.command.started.then((job) => {
-      standIn.service = job.service;
+  async #startTemporary(service) {
+    const temporary = (this.#temporary = { command: new Command("/temporary", { service }), service: "" });
+    temporary.command.started.then((job) => {
+      temporary.service = job.service;
       job.warnings.forEach((warning) => this.#transcript.add("note", `Warning: ${warning}`));
       this.changed();
     }, () => null);
     this.#input.focus();
     this.changed();
-    const end = await standIn.command.follow(() => null);
+    const end = await temporary.command.follow(() => null);
     if (!end) return;
-    const failure = [...swarm.task.values()].find((task) => task.service === standIn.service)?.err;
-    this.#transcript.add("error", `No stand-in: ${reasonOf(end) || failure || "it has ended"}`);
-    this.#standIn = null;
+    const failure = [...swarm.task.values()].find((task) => task.service === temporary.service)?.err;
+    this.#transcript.add("error", `No temporary task: ${reasonOf(end) || failure || "it has ended"}`);
+    this.#temporary = null;
     this.changed();
   }
 
@@ -162,7 +166,7 @@ class CommandLine {
     const text = this.#input.value;
     if (this.#command) this.#write(`${text}\n`);
     else if (text.trim() === "clear") this.#transcript.clear();
-    else if (this.#standIn && this.#task?.state !== "running") return;
+    else if (this.#temporary && this.#task?.state !== "running") return;
     else if (text.trim() !== "") this.#run(text);
     this.#fill("");
     this.#recalled.back = 0;
@@ -221,7 +225,7 @@ class CommandLine {
   #interruptKey(event) {
     const input = this.#input;
     const hasSelection = event.target === input ? input.selectionStart !== input.selectionEnd : String(getSelection()) !== "";
-    if (!event.ctrlKey || event.key !== "c" || hasSelection) return;
+    if (!isControl(event, "c") || hasSelection) return;
     event.preventDefault();
     if (this.#command) this.#interrupt();
     this.#fill("");
@@ -232,7 +236,7 @@ class CommandLine {
     const { value, selectionStart } = this.#input;
     if (event.isComposing || event.shiftKey) return;
     if (event.key === "Enter") this.#submit();
-    else if (this.#command && event.ctrlKey && event.key === "d" && value === "") this.#write(CTRL_D);
+    else if (this.#command && isControl(event, "d") && value === "") this.#write(CTRL_D);
     else if (!this.#command && event.key === "ArrowUp" && !value.slice(0, selectionStart).includes("\n")) this.#recall(this.#recalled.back + 1);
     else if (!this.#command && event.key === "ArrowDown" && !value.slice(selectionStart).includes("\n")) this.#recall(this.#recalled.back - 1);
     else return;

@@ -163,11 +163,10 @@ fn a_tenant_can_run_only_the_tag_that_has_its_name() -> Result<()> {
     }
     class.ann("service create -d --replicas 0 --name ann_other anna/web")?.refused()?;
     class.ann("service create -d --replicas 0 --name ann_web ann/web")?.ok()?;
-    // A tenant that is created later gets the image only if the administrator says so.
-    ensure!(class.admin("tenant create -q anna").is_err());
-    let anna = class.admin("tenant create -q anna --adopt anna")?;
-    class
-        .run(Some(&anna), "service create -d --replicas 0 --name anna_web anna/web")?
-        .ok()
-        .map(drop)
+    // A tenant that is created later may be a stranger with that name, so it needs a new tag.
+    let anna = class.admin("tenant create -q anna")?;
+    let create = "service create -d --replicas 0 --name anna_web anna/web";
+    class.run(Some(&anna), create)?.refused()?;
+    class.admin("image tag site anna/web")?;
+    class.run(Some(&anna), create)?.ok().map(drop)
 }

@@ -77,7 +77,7 @@ const REFUSED: &str = r#"
     GET /api/password?service=@ | POST /api/password {"act":"remove","service":"@"}
     POST /api/password {"act":"set","service":"@","user":"a","password":"b"}
     POST /api/act {"act":"restart","service":"@"}
-    POST /api/exec {"task":"@","args":["true"]} | POST /api/exec/stand-in {"service":"@"}
+    POST /api/exec {"task":"@","args":["true"]} | POST /api/exec/temporary {"service":"@"}
     POST /api/exec/read {"id":"1"} | POST /api/exec/write {"id":"1"} | POST /api/exec/stop {"id":"1"}
     POST /api/act {"act":"edit","service":"@","before":UNSET,"after":UNSET}
     POST /api/act {"act":"remove","kind":"service","name":"@"} | POST /api/act {"act":"remove","kind":"stack","name":"@"}
