@@ -103,43 +103,51 @@ async fn renew(client: &Client, args: InviteRenew) -> CliResult<()> {
     out::line(&link)
 }
 
-/// Says what the visitors lose. Scripts are not asked, as in earlier releases.
+/// Says what the visitors lose. It asks only in a terminal, because earlier releases never did.
 async fn announce_removal(client: &Client, args: &InviteRm) -> CliResult<()> {
     let mut lines = Vec::new();
     for name in &args.names {
-        // The removal itself reports an unknown name, and a release without loans has none to end.
-        let loan = match client.loans().get_loan(pb::ByName { name: name.clone() }).await {
-            Err(it) if it.code() == tonic::Code::NotFound || skep_wire::is_unknown_call(&it) => {
-                continue;
-            }
-            loan => loan?,
-        };
-        let mut request = pb::ListVisitorsRequest::default();
-        request.invitation.clone_from(name);
-        let count = client.projects().list_visitors(request).await?.into_inner().visitors.len();
-        if count == 0 {
-            continue;
+        match losses(client, name).await {
+            Ok(own) => lines.extend(own),
+            // The removal itself reports an unknown name, and a release without loans has none to end.
+            Err(it) if it.code() == tonic::Code::NotFound || skep_wire::is_unknown_call(&it) => {}
+            Err(it) => lines.push(format!(
+                "WARNING: cannot tell what ends with invitation {name}: {}",
+                skep_wire::from_status(&it).message
+            )),
         }
-        lines.push(format!(
-            "WARNING: removing invitation {name} ends its link. The apps of its {} stay, but it can \
-             no longer be renewed, or lend them a key.",
-            count_visitors(count)
-        ));
-        lines.extend(loan.into_inner().upstreams.iter().map(|it| {
-            let users = count_visitors(it.visitors.len());
-            format!("  - The loan of upstream {} to {users} ends, with its budgets.", it.name)
-        }));
-        lines.push(format!("To stop only the link, run `skep invite close {name}` instead."));
     }
     if lines.is_empty() {
         return Ok(());
     }
-    if args.force || !std::io::stdin().is_terminal() {
+    if args.force || !std::io::stdin().is_terminal() || !std::io::stdout().is_terminal() {
         out::note(&lines.join("\n"));
     } else if !system::confirmed(&lines.join("\n"))? {
         return Err(CliError::new("nothing was removed").hint("answer `y`, or add `--force`"));
     }
     Ok(())
+}
+
+/// The lines of the warning; none if the invitation has no visitors.
+async fn losses(client: &Client, name: &str) -> Result<Vec<String>, tonic::Status> {
+    let loan = client.loans().get_loan(pb::ByName { name: name.to_owned() }).await?.into_inner();
+    let mut request = pb::ListVisitorsRequest::default();
+    name.clone_into(&mut request.invitation);
+    let count = client.projects().list_visitors(request).await?.into_inner().visitors.len();
+    if count == 0 {
+        return Ok(Vec::new());
+    }
+    let mut lines = vec![format!(
+        "WARNING: removing invitation {name} ends its link. The apps of its {} stay, but it can no \
+         longer be renewed, or lend them a key.",
+        count_visitors(count)
+    )];
+    lines.extend(loan.upstreams.iter().map(|it| {
+        let users = count_visitors(it.visitors.len());
+        format!("  - The loan of upstream {} to {users} ends, with its budgets.", it.name)
+    }));
+    lines.push(format!("To stop only the link, run `skep invite close {name}` instead."));
+    Ok(lines)
 }
 
 fn count_visitors(count: usize) -> String {

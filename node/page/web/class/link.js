@@ -11,6 +11,9 @@ import { field, form } from "./form.js";
 
 /** @typedef {{name: string, state: string, problem: string, uses: number, used: number, expires: number | null}} Invitation */
 
+/** How long a question waits for its list. */
+const LOSSES_WAIT_MS = 3000;
+
 /** @type {{name: string, url: string, warnings: string[]} | null} The link that was just renewed. */
 let renewed = null;
 
@@ -58,14 +61,16 @@ export function linkSection(invitation, changed) {
 /** A button that says what ends with the invitation, and offers to close its link instead. @param {Invitation} invitation @param {() => void} changed */
 export function removeInvitation({ name, state }, changed) {
   const onclick = async () => {
-    const items = await losses(name).catch((error) => [`Any lent key stops working. The manager cannot tell who uses one: ${error.message}`]);
-    // A second click may have been answered first.
-    if (document.querySelector("dialog[open]")) return;
+    const { hash } = location;
+    /** @type {Promise<never>} */
+    const late = new Promise((_, reject) => setTimeout(reject, LOSSES_WAIT_MS, new Error("it has not responded in time")));
+    const items = await Promise.race([losses(name), late]).catch((error) => [`Any lent key stops working. The manager cannot tell who uses one: ${error.message}`]);
+    // The user may have left, or a second click may have been answered first.
+    if (location.hash !== hash || document.querySelector("dialog[open]")) return;
     const isClosed = state === "closed";
     const text = `Its link stops working, and cannot be renewed.${isClosed ? "" : " If you only close the link, its visitors keep everything."}`;
     const instead = isClosed ? undefined : { label: "Close link instead", run: () => close(name, changed) };
     if (!(await confirmed({ title: `Remove invitation ${name}?`, text, action: "Remove invitation", items, instead }))) return;
-    const { hash } = location;
     const isRemoved = await perform(`Removed invitation ${name}`, () => post("/api/act", { act: "remove", kind: "invitation", name }));
     if (!isRemoved || location.hash !== hash) return;
     location.hash = "#/class";
