@@ -96,8 +96,7 @@ impl Inner {
         let mut response = pb::UpdateInvitationResponse::default();
         // Only more uses are tried, so that a broken starter cannot keep a leaked link alive.
         if next.uses > Invitation::named(&view, &name)?.uses {
-            let (tenant, _) = self.try_invitation(&next, view.get(&name)).await?;
-            response.warnings = next.warnings(&view, &tenant);
+            self.try_invitation(&next, view.get(&name)).await?;
         }
         let extensions = update.extensions(&view, &name, now)?;
         let written = self.write(|view, ids| update.admit(view, &name, &extensions, now, ids));

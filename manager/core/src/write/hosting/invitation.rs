@@ -208,11 +208,15 @@ impl Invitation {
                     .to_owned(),
             );
         }
-        let room = TENANTS_MAX.saturating_sub(view.tenants().count());
-        if self.uses.saturating_sub(self.used) as usize > room {
-            warnings.push(format!("the swarm has room for {room} more tenants at a time"));
-        }
+        warnings.extend(self.room_warning(view));
         warnings
+    }
+
+    /// Warns if it has more uses left than the swarm can have further tenants.
+    pub(super) fn room_warning(&self, view: &View) -> Option<String> {
+        let room = TENANTS_MAX.saturating_sub(view.tenants().count());
+        (self.uses.saturating_sub(self.used) as usize > room)
+            .then(|| format!("the swarm has room for {room} more tenants at a time"))
     }
 }
 

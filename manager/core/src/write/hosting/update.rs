@@ -131,6 +131,7 @@ impl InvitationUpdate {
         } else if let (Some(uses), Some(loan)) = (self.uses, view.get::<Loan>(name)) {
             warnings.extend(loan.short_totals(uses));
         }
+        warnings.extend(self.uses.and_then(|_| next.room_warning(view)));
         let opens = matches!(self.link, LinkChange::Renew(_))
             || self.uses.is_some()
             || !self.expires.is_empty();

@@ -211,6 +211,7 @@ fn uses_and_expiry_reopen_a_link_and_never_undo_a_use() {
     };
     let refusal = update(swarm, &terms(8, "")).unwrap_err().message;
     assert_eq!(refusal, "uses must be at least 9, got 8");
+    assert!(update(swarm, &terms(2000, "")).unwrap().contains("room for 997 more"));
     update(swarm, &terms(10, "1h")).unwrap();
     assert_eq!(entry(swarm, 3), "open");
     swarm.now = swarm.now.after(Duration::from_secs(3600));
