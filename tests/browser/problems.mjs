@@ -68,7 +68,7 @@ for (const [address, text] of [
 ]) {
   await page.goto(page.url().replace(/#.*/, `#/${address}`));
   await page.getByRole("main").getByText(text).first().waitFor();
-  await inspect(page, address.replaceAll("/", "-").replace(/^node-.*/, "node"));
+  await inspect(page, `phone-${address === node ? "node" : address.split("/").at(-1)}`);
   assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 390, address);
 }
 

@@ -98,6 +98,7 @@ export function health(service, tasks = []) {
   if (update === "updating") return { is: "busy", word: "updating", why };
   if (update === "rollback_started") return { is: "busy", word: "rolling back", why };
   if (service.asleep) return { is: "good", word: "asleep, a request wakes it", why: [] };
+  if (service.replicas === 0) return { is: "good", word: "scaled to zero", why: [] };
   if (!isShort && service.failing) return { is: "bad", word: "failing requests", why: ["Most of its recent requests have failed. Its log may say why."] };
   if (!isShort) return { is: "good", word: isJob(service) ? "completed" : "running", why: [] };
   if (why.length === 0) return { is: "busy", word: isJob(service) ? "in progress" : "starting", why };

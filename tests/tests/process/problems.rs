@@ -290,5 +290,6 @@ fn problems_are_listed_in_a_browser() -> Result<()> {
         .env("SHOTS", repository().join("target/page"))
         .env("SKEP", binary()?)
         .env("SKEP_HOST", daemon.host());
-    daemon.run_within(&mut browser, LIMIT)?.ok().map(drop)
+    // It inspects ten pages, which takes minutes on a busy machine.
+    daemon.run_within(&mut browser, LIMIT * 3)?.ok().map(drop)
 }

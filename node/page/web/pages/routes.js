@@ -27,7 +27,7 @@ export function routes(changed) {
           cell: (row) => [badge(row.errors.length > 0 ? "bad" : "good", state(row)), row.errors.map((text) => h("small", { class: "bad" }, text))],
         },
         {
-          title: "Service", value: (row) => row.serviceName,
+          title: "Service", wide: true, value: (row) => row.serviceName,
           cell: ({ service, serviceName, weight }) => [service ? h("a", { href: `#/service/${service}` }, serviceName) : serviceName, weight !== null && h("small", null, `weight ${weight}`)],
         },
         { title: "Tasks", kind: "number", wide: true, value: (row) => row.tasks, cell: (row) => row.tasks },

@@ -71,7 +71,7 @@ export function taskTable({ service, node }, changed) {
       { title: "State", value: word, text: (row) => `${word(row)} ${row.err}`, cell: (row) => [state(row), row.err && h("small", { class: "bad" }, cause(row.err))] },
       !node && { title: "Node", wide: true, value: (row) => swarm.node.get(row.node)?.name, cell: nodeLink },
       { title: "Version", wide: true, value: version, cell: version },
-      { title: "Since", kind: "time", value: (row) => row.at, cell: (row) => time(row.at) },
+      { title: "Since", kind: "time", wide: true, value: (row) => row.at, cell: (row) => time(row.at) },
     ],
   }, changed);
 }
