@@ -18,7 +18,7 @@ const KINDS = {
   store: ["operator", "All its keys and tables are deleted."],
   tenant: ["admin", "Its services stop, and all its images, secrets, volumes and stores are deleted on every node."],
   token: ["admin", "Its users are signed out at once. Managers do not know who else holds it."],
-  volume: ["operator", "All its files are deleted."],
+  volume: ["operator", "All the files of its copy on this node are deleted."],
 };
 
 /** A manager without a leader takes a few seconds to say so. */

@@ -2,7 +2,7 @@
 
 import { copyable } from "../account.js";
 import { h } from "../dom.js";
-import { alert, badge, command } from "../parts.js";
+import { alert, badge, command, summary } from "../parts.js";
 import { removeButton } from "../removal.js";
 import { link, may, swarm } from "../swarm.js";
 import { table } from "../table.js";
@@ -105,8 +105,8 @@ export function backups(changed) {
   return ["Backups", [
     alert(error ? `${value ? "This status is outdated: " : ""}${error}` : value?.error),
     warnings(value?.warnings),
-    value && h("p", { key: "settings", class: "soft" }, "Backed up to ", h("code", null, value.target),
-      ` every ${period(value.interval)}, and stores continuously. Backups are kept for ${period(value.retention)}. Select a name for the command that restores it.`),
+    value && summary({ Target: value.target, Interval: period(value.interval), Retention: period(value.retention) }),
+    h("p", { key: "lead", class: "soft" }, "Select a name for the command that restores it. A volume is backed up only if a service lists it in ", h("code", null, "backup_volumes"), "."),
     (value || !error) && table({
       id: "backups", label: "Backups", rows: value?.items, key, columns, below: (row) => isOpen(key(row)) && restoring(row), empty: "Nothing is backed up yet.",
     }, changed),

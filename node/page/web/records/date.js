@@ -4,7 +4,7 @@ import { h } from "../dom.js";
 import { ago } from "../words.js";
 
 /**
- * `2040-06-30 18:00:05` in this machine's zone, as `--to` and `--since` read it.
+ * `2040-06-30 18:00:05` in this machine's zone.
  * @param {number} at
  */
 export function exact(at) {
