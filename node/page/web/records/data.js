@@ -72,6 +72,7 @@ export function volumes(changed) {
 
 /** @type {import("../things.js").Page} */
 export function backups(changed) {
+  if (link.stack) return ["Backups", h("p", { class: "soft" }, "This page needs access to the whole swarm.")];
   // Each request makes the leader list the target, so events cause none.
   const { value, error } = listed("/api/backups", changed, "");
   if (value && !value.enabled) {
