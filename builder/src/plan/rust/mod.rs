@@ -76,6 +76,8 @@ pub(crate) struct Adapter {
     versions: [String; 2],
     #[serde(default)]
     skips_older: bool,
+    #[serde(default)]
+    skips_newer: bool,
     purpose: String,
     #[serde(default)]
     module: String,
@@ -151,6 +153,7 @@ pub(crate) fn decide<'a>(
     }
     let adapter = |package: &Package| {
         let found = adapters.iter().find(|it| it.name == package.name);
+        let found = found.filter(|it| !it.skips_newer || package.version <= it.version(1));
         found.filter(|it| !it.skips_older || package.version >= it.version(0))
     };
     let (mut reasons, mut fixes) = (Vec::new(), Vec::new());

@@ -19,6 +19,7 @@ fn only_a_program_that_would_not_run_otherwise_is_adapted() {
         (TOKIO, true, adapted),
         ("1|tokio v1.55.1|net / 1|hyper-util v0.1.21|", false, adapted),
         ("1|a v1.0.0| / 2|tokio v1.55.1|net / 1|tokio v1.55.1|net (*)", false, adapted),
+        ("1|tokio v1.55.1|net / 1|whoami v2.0.0|", false, adapted),
         ("1|tokio v1.55.1|net,rt", true, ""),
         ("1|tokio v1.40.0|net,rt-multi-thread", true, ""),
         ("1|tokio v1.40.0|rt,sync,time / 1|openssl-sys v0.9.0|", false, ""),
