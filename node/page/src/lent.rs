@@ -100,7 +100,7 @@ pub(crate) async fn lent_to(api: &Api, stack: &str) -> Result<Vec<pb::UpstreamBa
 
 /// The part of a download's README about one upstream. `kind` is that of the project's sources.
 pub(crate) fn readme(lent: &pb::UpstreamBalance, kind: &str) -> String {
-    let pb::UpstreamBalance { name, left, budget, .. } = lent;
+    let pb::UpstreamBalance { name, left, budget, path, .. } = lent;
     let header = match lent.format() {
         ApiFormat::Anthropic => "          header: X-Api-Key\n",
         _ => "",
@@ -111,7 +111,8 @@ pub(crate) fn readme(lent: &pb::UpstreamBalance, kind: &str) -> String {
         "
 The host lent this project an API at http://{name}/, with {left} of {budget} requests left at the time
 of this download. The API is not available on your machine, and its key is not in this archive. To
-use a key of your own, merge this into the service in compose.yaml, and fill in the API's server:
+use a key of your own, merge this into the service in compose.yaml, and fill in the API's server. If
+the API has a path before {path}, such as /v1, add that to `url`.
 
     x-skep:
       egress: SERVER:443

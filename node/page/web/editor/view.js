@@ -2,6 +2,7 @@
 
 import { when } from "../account.js";
 import { say } from "../ask.js";
+import { visible } from "../console/transcript.js";
 import { h } from "../dom.js";
 import { ownVisitor, timeLeft, WARNING_MS } from "../expiry.js";
 import { lentTo, mainFile } from "../lent.js";
@@ -246,7 +247,7 @@ class Editor {
     const store = project.sources?.kind === "python" ? 'skep.db.connect("default")' : 'database() from "skep"';
     return notice("written", "busy",
       h("p", null, h("strong", null, "The next save deletes the files that your app wrote:"),
-        h("code", null, paths.slice(0, FILES_MAX).join(", "), paths.length > FILES_MAX && " and others"),
+        h("code", null, paths.slice(0, FILES_MAX).map(visible).join(", "), paths.length > FILES_MAX && " and others"),
         `To keep data, put it in the app's store with ${store}, or write it to a volume.`),
       h("button", { type: "button", class: "link", onclick: dismiss }, "Dismiss"));
   }
