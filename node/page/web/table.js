@@ -78,7 +78,7 @@ export function table({ id, label, rows, key, columns: offered, empty, sort, too
 }
 
 /**
- * The rows that contain every word of the filter, in order. Rows without a value come last.
+ * The rows that contain every word of the filter, in order. Rows without a value come last, and a name in the first column breaks ties.
  * @template Row
  * @param {Row[]} rows
  * @param {Column<Row>[]} columns
@@ -92,7 +92,9 @@ function arrange(rows, columns, { filter, sort, isDescending }) {
   });
   const value = columns.find(({ title }) => title === sort)?.value;
   if (!value) return found;
-  return found.map((row) => ({ row, by: value(row) ?? "" })).sort(({ by: a }, { by: b }) => {
+  const name = columns[0].kind ? undefined : columns[0].value;
+  return found.map((row) => ({ row, by: value(row) ?? "", tie: String(name?.(row)) })).sort(({ by: a, tie }, { by: b, tie: other }) => {
+    if (a === b) return order.compare(tie, other);
     if (a === "" || b === "") return Number(a === "") - Number(b === "");
     return (isDescending ? -1 : 1) * (typeof a === "number" && typeof b === "number" ? a - b : order.compare(String(a), String(b)));
   }).map(({ row }) => row);
