@@ -1,4 +1,4 @@
-//! `GET /api/volumes`: every copy of every volume, as `skep volume ls --all` lists them.
+//! `GET /api/volumes` and `/api/volumes/copies`: every copy of every volume, as `skep volume ls --all` lists them.
 
 use std::collections::BTreeMap;
 
@@ -18,33 +18,58 @@ struct Listing {
     moves: pb::VolumeMoveList,
     /// About the nodes that have not responded.
     warnings: Vec<String>,
+    /// Whether only this node was asked.
+    is_local: bool,
+}
+
+/// The list as Skep 0.6.0 served it, without what managers know.
+pub(crate) async fn list(State(api): State<Api>) -> Result<Json<Vec<Value>>, Failure> {
+    let Listing { volumes, is_local, .. } = ask_nodes(&api).await?;
+    let show = |volume: pb::Volume| {
+        json!({
+            "name": volume.name,
+            "node": volume.node,
+            "tasks": volume.used_by,
+            "local": is_local,
+            "anonymous": volume.anonymous,
+            "created": volume.created_secs * 1000,
+        })
+    };
+    Ok(Json(volumes.into_iter().map(show).collect()))
+}
+
+pub(crate) async fn copies(State(api): State<Api>) -> Result<Json<Value>, Failure> {
+    let here = api.node().info(pb::InfoRequest {}).await.map_err(refused)?.into_inner().node_id;
+    let (here, mut listing) = (here.unwrap_or_default(), ask_nodes(&api).await?);
+    let request = pb::ListEarlierCopiesRequest::default();
+    if listing.is_local {
+        listing.volumes.iter_mut().for_each(|it| it.node.clone_from(&here));
+        listing.earlier = or_empty(api.node().list_local_copies(request).await)?.copies;
+    } else {
+        let mut client = api.volume_moves();
+        listing.earlier = or_empty(client.list_earlier_copies(request).await)?.copies;
+        let moves = client.list_volume_moves(pb::ListVolumeMovesRequest::default()).await;
+        listing.moves = or_empty(moves)?;
+    }
+    Ok(Json(json!({ "copies": rows(&listing, &here), "warnings": listing.warnings })))
 }
 
 /// The volumes of all nodes that respond. A tenant may only list its own, on this node.
-pub(crate) async fn list(State(api): State<Api>) -> Result<Json<Value>, Failure> {
-    let here = api.node().info(pb::InfoRequest {}).await.map_err(refused)?.into_inner().node_id;
-    let (here, mut listing) = (here.unwrap_or_default(), Listing::default());
-    let copies = pb::ListEarlierCopiesRequest::default;
-    match api.logs().read(pb::LogsRequest { volumes: true, ..Default::default() }).await {
-        Err(status) if status.code() == tonic::Code::NotFound => {
-            let own = api.node().list_volumes(pb::ListVolumesRequest::default()).await;
-            listing.volumes = own.map_err(refused)?.into_inner().volumes;
-            listing.volumes.iter_mut().for_each(|it| it.node.clone_from(&here));
-            listing.earlier = or_empty(api.node().list_local_copies(copies()).await)?.copies;
-        }
-        all => {
-            let mut responses = all.map_err(refused)?.into_inner();
-            while let Some(message) = responses.message().await.map_err(refused)? {
-                listing.volumes.extend(message.volumes);
-                listing.warnings.extend(message.warnings);
-            }
-            let mut client = api.volume_moves();
-            listing.earlier = or_empty(client.list_earlier_copies(copies()).await)?.copies;
-            let moves = client.list_volume_moves(pb::ListVolumeMovesRequest::default()).await;
-            listing.moves = or_empty(moves)?;
+async fn ask_nodes(api: &Api) -> Result<Listing, Failure> {
+    let all = api.logs().read(pb::LogsRequest { volumes: true, ..Default::default() }).await;
+    let is_local = all.as_ref().is_err_and(|status| status.code() == tonic::Code::NotFound);
+    let mut listing = Listing { is_local, ..Listing::default() };
+    if is_local {
+        let own = api.node().list_volumes(pb::ListVolumesRequest::default()).await;
+        listing.volumes = own.map_err(refused)?.into_inner().volumes;
+    } else {
+        let mut responses = all.map_err(refused)?.into_inner();
+        while let Some(message) = responses.message().await.map_err(refused)? {
+            listing.volumes.extend(message.volumes);
+            listing.warnings.extend(message.warnings);
         }
     }
-    Ok(Json(json!({ "copies": rows(&listing, &here), "warnings": listing.warnings })))
+    Ok(listing)
 }
 
 fn rows(Listing { volumes, earlier, moves, .. }: &Listing, here: &str) -> Vec<Value> {

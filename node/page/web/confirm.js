@@ -15,7 +15,8 @@ export function confirmed({ title, text, action, items = [], instead }) {
   dialog.setAttribute("aria-describedby", "consequence");
   render(dialog,
     h("h2", { id: "question" }, title),
-    h("div", { id: "consequence" }, h("p", null, text), items.length > 0 && h("ul", null, items.map((item) => h("li", null, item)))),
+    h("p", { id: "consequence" }, text),
+    items.length > 0 && h("ul", { tabindex: 0, "aria-label": "Effects" }, items.map((item) => h("li", null, item))),
     h("p", { class: "actions" },
       h("button", { type: "button", class: "quiet", autofocus: true, onclick: () => dialog.close() }, "Cancel"),
       instead && h("button", { type: "button", onclick: () => dialog.close("instead") }, instead.label),

@@ -23,9 +23,10 @@ const KINDS = {
 
 /** A manager without a leader takes a few seconds to say so. */
 const NEEDS_WAIT_MS = 8000;
+const NOTICE_DELAY_MS = 500;
 
-/** Whether a dialog is about to open, so that a second click opens none. */
-let isAsking = false;
+/** Only the last click opens a dialog. */
+let clicks = 0;
 
 /**
  * Runs an action and reports its outcome.
@@ -79,12 +80,13 @@ export function removeButton(kind, name, { ids = [name], whole = ids[0], next } 
     return { warnings };
   };
   const onclick = async () => {
-    if (isAsking) return;
-    isAsking = true;
-    const items = needsText(await askForNeeds(kind, whole));
-    isAsking = false;
-    if (!(await confirmed({ title: `${verb} ${kind} ${name}?`, text, action: `${verb} ${kind}`, items }))) return;
     const { hash } = location;
+    const click = ++clicks;
+    const notice = setTimeout(say, NOTICE_DELAY_MS, `Asking the manager who needs ${name} …`);
+    const items = needsText(await askForNeeds(kind, whole));
+    clearTimeout(notice);
+    if (click !== clicks || location.hash !== hash) return;
+    if (!(await confirmed({ title: `${verb} ${kind} ${name}?`, text, action: `${verb} ${kind}`, items }))) return;
     // The user may have gone to another view meanwhile.
     if (!(await perform(`${verb}d ${kind} ${name}`, remove)) || location.hash !== hash) return;
     if (next) location.hash = next;

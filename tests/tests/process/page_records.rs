@@ -59,7 +59,9 @@ fn each_role_gets_only_the_records_that_it_may_see() -> Result<()> {
         (&tenant, [200, 403, 403, 403], json!([])),
     ] {
         let user = enter(&daemon, token_in(created)?)?;
-        for (path, status) in ["volumes", "backups", "tokens", "audit"].into_iter().zip(statuses) {
+        for (path, status) in
+            ["volumes/copies", "backups", "tokens", "audit"].into_iter().zip(statuses)
+        {
             let response = user.ask("GET", &format!("/api/{path}"), "")?;
             assert_eq!(response.status, status, "{path}: {response:?}");
             assert_eq!(response.body.contains("shop_data"), status == 200 && created != &tenant);
@@ -71,6 +73,8 @@ fn each_role_gets_only_the_records_that_it_may_see() -> Result<()> {
         let revocation = r#"{"act":"remove","kind":"token","name":"vera"}"#;
         assert_eq!(user.ask("POST", "/api/act", revocation)?.status, 403);
     }
+    let released = read(&admin, "/api/volumes")?;
+    assert!(released[0]["name"] == "shop_data" && released[0]["tasks"].is_array(), "{released}");
     let needs = read(&admin, "/api/needs?kind=token&name=ann")?;
     assert_eq!(needs[0]["text"], "tenant ann (its only credential)");
     for path in ["/api/tokens", "/api/audit"] {

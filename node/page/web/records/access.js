@@ -110,7 +110,7 @@ export function audit(changed) {
   /** @type {import("../table.js").Table<Entry>["columns"]} */
   const columns = [
     { title: "Time", kind: "time", value: (row) => row.at, text: (row) => exact(row.at), cell: (row) => dated(row.at) },
-    { title: "User", value: (row) => row.name, text: (row) => `${row.name} ${row.from}`, cell: (row) => [row.name, h("small", null, row.from)] },
+    { title: "User", value: (row) => row.name, text: (row) => `${row.name} ${row.from}`, cell: (row) => [row.name, h("small", null, row.from), h("small", { class: "on-phone" }, row.call)] },
     { title: "Call", wide: true, value: (row) => row.call, cell: (row) => row.call },
     {
       title: "Changes", text: (row) => row.changes.join("\n"),

@@ -36,7 +36,7 @@ const warnings = (lines) => Boolean(lines?.length) &&
 
 /** @type {import("../things.js").Page} */
 export function volumes(changed) {
-  const { value, error } = listed("/api/volumes", changed);
+  const { value, error } = listed("/api/volumes/copies", changed);
   /** @param {Copy} row */
   const host = ({ node }) => swarm.node.get(node)?.name ?? node;
   /** @param {Copy} row */
@@ -45,7 +45,7 @@ export function volumes(changed) {
   const columns = [
     {
       title: "Name", text: (row) => row.name, value: (row) => `${row.name} ${word(row)}`,
-      cell: (row) => [row.anonymous ? `${row.name.slice(0, 12)}…` : row.name, h("small", { class: "on-phone" }, host(row))],
+      cell: (row) => [row.anonymous ? `${row.name.slice(0, 12)}…` : row.name, h("small", { class: "on-phone" }, host(row), row.tasks ? `, ${plural(row.tasks, "running task")}` : null)],
     },
     { title: "Node", wide: true, value: host, cell: host },
     {
@@ -91,7 +91,7 @@ export function backups(changed) {
   const columns = [
     {
       title: "Name", value: (row) => row.name, text: (row) => `${row.name} ${what(row)}`,
-      cell: (row) => [opener(key(row), row.name, changed), h("small", null, what(row))],
+      cell: (row) => [opener(key(row), row.name, changed), h("small", null, what(row)), h("small", { class: "on-phone" }, row.proven ? `proven ${ago(row.proven)}` : "never proven")],
     },
     {
       title: "Restorable to", kind: "time", value: (row) => row.restorable,

@@ -21,6 +21,7 @@ const FILTERED: &str = "
     GET /api/visitors | GET /api/visitors/download | GET /api/visitors/upstreams?stack=neighbour
     GET /api/revisions?stack=neighbour | GET /api/problems
     GET /api/needs?kind=store&name=neighbour/default | GET /api/needs?kind=stack&name=neighbour
+    GET /api/volumes/copies
     GET /api/needs?kind=tenant&name=neighbour | GET /api/needs?kind=token&name=neighbour";
 
 /// Requests that are refused. `@` stands for each reference in turn.
