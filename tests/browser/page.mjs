@@ -194,7 +194,7 @@ await viewer.locator(".service", { hasText: "web" }).first().click();
 for (const tab of ["Tasks", "Settings", "History"]) {
   await openTab(viewer, tab);
   await viewer.getByText("todo-web:1.0").first().waitFor();
-  const offers = await viewer.locator("main :is(button:not(th *), .button), .bar .button").allTextContents();
+  const offers = await viewer.locator("main :is(button:not(th *, .columns), .button), .bar .button").allTextContents();
   if (offers.length > 0) problems.push(`a viewer is offered: ${offers}`);
 }
 skep("access", "rm", "viewer");

@@ -78,6 +78,17 @@ await page.getByRole("dialog").getByRole("button", { name: "Pin" }).click();
 await page.getByRole("button", { name: "Unpin" }).waitFor();
 await navigate(page, "Nodes");
 await page.getByRole("cell", { name: "held by its pin" }).waitFor();
+await page.getByRole("button", { name: "All columns" }).click();
+await page.getByRole("cell", { name: "pinned", exact: true }).waitFor();
+await inspect(page, "phone-nodes");
+assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 390);
+
+console.log("sizes are rounded, and a name in a command stays one word");
+const words = await page.evaluate(async () => {
+  const { bytes, share, quoted } = await import("/words.js");
+  return [share(10_380_902, 256 << 20), share(40_960, 256 << 20), bytes((1 << 20) - 1), quoted("pi-7"), quoted("a'; b")];
+});
+assert.deepEqual(words, ["9.9 of 256 MiB", "40 KiB of 256 MiB", "1 MiB", "pi-7", "'a'\\''; b'"]);
 
 console.log("a log has the only scrollbar, also after a reload");
 await page.goto(page.url().replace(/#.*/, "#/service/site_meter"));

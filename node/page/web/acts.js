@@ -4,7 +4,7 @@ import { post, say } from "./ask.js";
 import { confirmedAct } from "./confirm.js";
 import { h } from "./dom.js";
 import { may } from "./swarm.js";
-import { image } from "./words.js";
+import { image, quoted } from "./words.js";
 
 /** What is typed and not done yet, by the field's name. */
 const drafts = new Map();
@@ -27,7 +27,7 @@ export function imageAct(service, changed) {
   return may("operator") && !service.external && act({
     look: "act",
     label: "Update image",
-    command: `skep service update --image ${wanted.value} ${service.name}`,
+    command: `skep service update --image ${quoted(wanted.value)} ${service.name}`,
     idle: wanted.value === image(service.image) || !wanted.value,
     what: { act: "image", service: service.id, image: wanted.value },
     done: wanted.forget,

@@ -9,7 +9,7 @@ import { h } from "./dom.js";
  * @property {(row: Row) => unknown} cell
  * @property {(row: Row) => string | number | null | undefined} [value] Sorts the rows. The filter searches it if it is a string.
  * @property {(row: Row) => string} [text] What the filter searches instead of `value`.
- * @property {boolean} [wide] A phone omits the column.
+ * @property {boolean} [wide] A narrow window omits the column until the user asks for all.
  * @property {"number" | "time" | "actions"} [kind] Numbers and times sort downwards first. Only screen readers get the title of actions.
  */
 
@@ -27,7 +27,7 @@ import { h } from "./dom.js";
  * @property {(row: Row) => unknown} [below] Content across all columns under a row, such as an open form.
  */
 
-/** @typedef {{filter: string, sort?: string, isDescending: boolean, page: number}} State */
+/** @typedef {{filter: string, sort?: string, isDescending: boolean, page: number, isWhole?: boolean}} State */
 
 /** More rows slow down every live update. */
 const PAGE_ROWS_MAX = 50;
@@ -56,18 +56,23 @@ export function table({ id, label, rows, key, columns: offered, empty, sort, too
   const shown = found.slice(page * PAGE_ROWS_MAX, (page + 1) * PAGE_ROWS_MAX);
   const hasFilter = Boolean(rows?.length || state.filter);
   const name = `Filter ${label.toLowerCase()}`;
-  return h("div", { key: `table ${id}`, class: "list" },
+  return h("div", { key: `table ${id}`, class: state.isWhole ? "list whole" : "list" },
     Boolean(hasFilter || tools) && h("div", { key: "tools", class: "tools" },
       hasFilter && h("input", {
         key: "filter", type: "search", "aria-label": name, placeholder: name, defaultValue: state.filter,
         oninput: (/** @type {{target: HTMLInputElement}} */ { target }) => set({ filter: target.value }),
       }),
       tools,
-      hasFilter && h("span", { key: "range", class: "range" }, range(page, shown.length, found.length, rows?.length ?? 0)),
-      last > 0 && pager(label, page, last, set)),
+      hasFilter && h("span", { key: "range", class: "range", "aria-live": state.filter || page > 0 ? "polite" : "off" },
+        range(page, shown.length, found.length, rows?.length ?? 0)),
+      last > 0 && pager(label, page, last, set),
+      shown.length > 0 && columns.some(({ wide }) => wide) && h("button", {
+        key: "whole", type: "button", class: "quiet columns", "aria-label": "All columns", title: "All columns", "aria-pressed": String(Boolean(state.isWhole)),
+        onclick: () => set({ page, isWhole: !state.isWhole }),
+      }, "⋯")),
     shown.length === 0
       ? h("div", { key: "empty", class: "empty" }, !rows ? "Loading …" : rows.length > 0 ? `Nothing matches “${state.filter.trim()}”.` : empty)
-      : h("table", { "aria-label": label },
+      : h("table", { "aria-label": label, "aria-description": "The buttons in the column headers sort the rows.", tabindex: state.isWhole && 0 },
         h("thead", null, h("tr", null, columns.map((column) => heading(column, state, set)))),
         h("tbody", null, shown.map((row) => {
           const more = below?.(row);

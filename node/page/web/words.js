@@ -27,6 +27,9 @@ export function share(used, limit) {
   return `${used === 0 || whole.endsWith(` ${unit}`) ? number : part} of ${whole}`;
 }
 
+/** A name as one word of a shell command. Nodes and labels can have names with any character. */
+export const quoted = (name) => (/^[\w@%+=:,./-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`);
+
 export const plural = (count, word) => `${count.toLocaleString("en")} ${word}${count === 1 ? "" : "s"}`;
 
 /** A task's error without the words that every such error begins with. */

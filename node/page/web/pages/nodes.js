@@ -8,7 +8,7 @@ import { poll } from "../poll.js";
 import { perform, removeButton } from "../removal.js";
 import { link, may, swarm, tasksBy } from "../swarm.js";
 import { table } from "../table.js";
-import { bytes, image, isThere, plural } from "../words.js";
+import { bytes, image, isThere, plural, quoted } from "../words.js";
 import { taskTable } from "./tasks.js";
 import { lastHour } from "./usage.js";
 
@@ -94,7 +94,7 @@ export function node(id, changed) {
     value?.length ? section("Global services", targetTable(row, value, changed)) : null,
     lastHour(id),
     section("Tasks", taskTable({ node: id }, changed)),
-    command(`skep node inspect --pretty ${name(row)}`),
+    command(`skep node inspect --pretty ${quoted(name(row))}`),
   ], { parent: ["Nodes", "#/nodes"], status: badges(row), actions: may("admin") && buttons(row) }];
 }
 

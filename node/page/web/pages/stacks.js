@@ -7,7 +7,7 @@ import { poll } from "../poll.js";
 import { removeButton } from "../removal.js";
 import { may, sorted, stackNames } from "../swarm.js";
 import { table } from "../table.js";
-import { plural } from "../words.js";
+import { plural, quoted } from "../words.js";
 import { revisions } from "./revisions.js";
 import { serviceTable, servicesWithHealth, severity, stackLink } from "./services.js";
 
@@ -45,7 +45,7 @@ export function stack(encoded, changed) {
     section("Services", serviceTable(name, changed)),
     networks.length > 0 && h("p", { key: "networks", class: "soft" }, `Networks: ${networks.join(", ")}`),
     revisions(name, changed),
-    command(`skep stack services ${name}`),
+    command(`skep stack services ${quoted(name)}`),
   ], {
     parent: ["Stacks", "#/stacks"],
     status: [badge(is, word), expires && ` It is removed automatically ${when(expires)}.`],

@@ -8,7 +8,7 @@ import { poll } from "../poll.js";
 import { removeButton } from "../removal.js";
 import { may } from "../swarm.js";
 import { table } from "../table.js";
-import { ago, bytes, plural, share } from "../words.js";
+import { ago, bytes, plural, quoted, share } from "../words.js";
 
 /**
  * @typedef {object} Store
@@ -146,7 +146,7 @@ function queries({ id, name }, changed) {
       h("button", { class: "quiet", "aria-disabled": form.isBusy }, "List keys")),
     alert(form.error),
     form.output && result(form.output, (key) => run("get", key)),
-    command(`skep store sql ${name} SQL`),
+    command(`skep store sql ${quoted(name)} SQL`),
   ];
 }
 
