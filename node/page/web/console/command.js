@@ -5,7 +5,8 @@ import { api, restart } from "../session.js";
 /** @typedef {{code?: number, reason?: string, message?: string, hint?: string | null}} End `message` means that it failed to run. */
 
 /** The pause after output. A flood gets a longer one, which leaves the browser time for the user. */
-const [PAUSE_MS, FLOOD_PAUSE_MS, FLOOD_BYTES] = [30, 250, 16384];
+const [PAUSE_MS, FLOOD_PAUSE_MS] = [30, 250];
+export const FLOOD_BYTES = 16384;
 /** A hidden tab's requests return at once. */
 const HIDDEN_PAUSE_MS = 2000;
 

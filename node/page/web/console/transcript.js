@@ -6,7 +6,7 @@
 /* eslint-disable no-control-regex -- These patterns find escape sequences. */
 
 /** A browser shows no more without slowing down. */
-const [CHARS_MAX, LINES_MAX] = [200_000, 3000];
+const [CHARS_MAX, LINES_MAX] = [100_000, 3000];
 /** Colours and cursor movements, titles and links, and character sets. */
 const SEQUENCES = /\x1b(?:\[[0-?]{0,64}[ -/]?[@-~]|\][^\x07\x1b\n]{0,512}(?:\x07|\x1b\\)|[()][0-~])/g;
 /** An end that the next output may complete. */

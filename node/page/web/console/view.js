@@ -3,7 +3,7 @@
 import { h } from "../dom.js";
 import { may, swarm } from "../swarm.js";
 import { taskName } from "../words.js";
-import { Command, reasonOf } from "./command.js";
+import { Command, FLOOD_BYTES, reasonOf } from "./command.js";
 import { Shell } from "./shell.js";
 import { Transcript, visible } from "./transcript.js";
 
@@ -186,7 +186,8 @@ class CommandLine {
     [this.#command, this.#isInterrupted] = [command, false];
     const end = await command.follow((bytes) => {
       transcript.write(shell.filter(decoder.decode(bytes, { stream: true })));
-      this.changed();
+      // Drawing the rest of a flood would delay its end.
+      if (!this.#isInterrupted || bytes.length < FLOOD_BYTES) this.changed();
     });
     if (!end) return;
     const { rest, isTooLarge } = shell.end(end.code ?? 125);
