@@ -61,7 +61,7 @@ await host.getByLabel("Template").selectOption("class");
 await button(host, "Create invitation").click();
 let link = await host.locator(".copyable pre").textContent();
 await inspect(host, "invitations");
-await host.getByRole("link", { name: "monday" }).click();
+await host.getByRole("link", { name: "monday", exact: true }).click();
 
 console.log("a visitor's home leads to the editor, which counts down");
 const ann = await open(browser, "about:blank", { ...options, viewport: PHONE });
