@@ -116,7 +116,7 @@ await desk.locator('a[href="#/stack/todo"]').first().click();
 const revisions = desk.getByRole("table", { name: "Revisions" }).locator("tbody tr");
 await revisions.nth(1).getByText("Changes to todo_web").click();
 await revisions.nth(1).locator("ins", { hasText: "todo-web:1.1" }).waitFor();
-await look(desk, "history");
+await look(desk, "revisions");
 await revisions.nth(1).getByRole("button", { name: /^Roll back to/ }).click();
 await desk.getByRole("button", { name: "Roll back", exact: true }).click();
 await desk.locator("#said", { hasText: "Rolling todo back to" }).waitFor();

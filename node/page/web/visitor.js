@@ -107,7 +107,7 @@ export function visitorWelcome(services, changed) {
     lentTo(tenant, changed).map((lent) => lentApi(lent, editable, changed)),
     h("div", { class: "steps" },
       first && step(`#/edit/${first.id}`, "Change a variable", "Edit the environment, and see the app restart with it."),
-      first && step(`#/service/${first.id}`, "Follow the logs", "See what the app writes, and what it uses."),
+      first && step(`#/service/${first.id}/logs`, "Follow the logs", "See what the app writes, and what it uses."),
       step("#/upload", "Upload a component", "Run your own .wasm file, at an address of its own."),
       editable && step("#/deploy", "Deploy a compose file", "Run several services together.")),
     token !== "" && h("details", { key: "cli" },
