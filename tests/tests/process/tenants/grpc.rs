@@ -56,7 +56,8 @@ const RULES: &[(Rule, &str, &str)] = &[
         ListConfigs ListNetworks Watch Events"),
     (Closed, "Dispatcher", "Session Heartbeat Assign UpdateTaskStatus TellUse Goodbye"),
     (Closed, "Enrolment", "CreateNamedToken ListNamedTokens RemoveNamedToken ListJoins ApproveJoin RejectJoin"),
-    (Closed, "Invitations", "CreateInvitation ListInvitations RemoveInvitation"),
+    (Closed, "Invitations", "CreateInvitation ListInvitations RemoveInvitation UpdateInvitation
+        CloseInvitation RenewInvitation"),
     (Owned, "Invitations", "PreviewInvitation AcceptInvitation"),
     (Closed, "Loans", "CreateLendingInvitation UpdateLoan GetLoan SpendRequest"),
     (Closed, "LocalTasks", "ListLocalTasks KillLocalTask"),

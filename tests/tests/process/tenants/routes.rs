@@ -69,7 +69,7 @@ const REFUSED: &str = r#"
     GET /api/backups | GET /api/audit | GET /api/tokens | POST /api/tokens {"name":"new","role":"viewer"}
     POST /api/act {"act":"remove","kind":"token","name":"neighbour"}
     POST /api/act {"act":"remove","kind":"network","name":"@"} | POST /api/act {"act":"remove","kind":"node","name":"@"}
-    GET /api/invitations/usage?invitation=new
+    GET /api/invitations/usage?invitation=new | POST /api/invitations/update {"name":"new","uses":2}
     GET /api/invitations | POST /api/invitations {"name":"new","uses":1,"expires":"1h"}
     POST /api/act {"act":"remove","kind":"invitation","name":"any"}
     POST /api/invite/status {"token":"skep_unknown"} | POST /api/invite/download {"token":"unknown"}
