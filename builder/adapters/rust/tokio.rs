@@ -7,7 +7,7 @@
 //! | listens for `SIGTERM`, or else for `SIGINT` | gets that signal | gets it after `SIGNAL_DELAY` |
 //! | is a server without such a listener | exits with 0 | serves them, until it is killed |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::mem::ManuallyDrop;
 use std::net::TcpStream;
@@ -38,9 +38,16 @@ extern "C" {
     fn initial_directory(result: *mut [usize; 3]);
 }
 
+/// A program may read its settings before it builds a runtime.
+#[used]
+#[link_section = ".init_array"]
+static BEFORE_MAIN: extern "C" fn() = enter_working_directory;
+
 /// Rust's library starts at `/`, whatever the task's working directory is.
-pub(crate) fn enter_working_directory() {
+pub(crate) extern "C" fn enter_working_directory() {
     static ONCE: std::sync::Once = std::sync::Once::new();
+    // The linker takes only the parts of a library that the program refers to.
+    std::hint::black_box(&BEFORE_MAIN);
     ONCE.call_once(|| {
         let mut result = [0; 3];
         // SAFETY: the signature is that of the interface.
@@ -62,8 +69,8 @@ fn is_stopping() -> bool {
 }
 
 struct State {
-    /// The listeners with their ports, and the highest descriptor that one of them has returned.
-    listeners: Vec<(RawFd, u16)>,
+    /// The ports of the listeners, and the highest descriptor that one of them has returned.
+    ports: BTreeSet<u16>,
     last_client: RawFd,
     /// The signal that a stop becomes.
     wanted: Option<i32>,
@@ -77,7 +84,7 @@ struct State {
 
 fn state() -> MutexGuard<'static, State> {
     static STATE: Mutex<State> = Mutex::new(State {
-        listeners: Vec::new(),
+        ports: BTreeSet::new(),
         last_client: -1,
         wanted: None,
         waiting: BTreeMap::new(),
@@ -94,12 +101,12 @@ impl State {
             // SAFETY: it is never closed here, and any other kind of descriptor gives an error.
             let socket = ManuallyDrop::new(unsafe { TcpStream::from_raw_fd(descriptor) });
             let port = socket.peer_addr().and(socket.local_addr()).map(|it| it.port());
-            port.is_ok_and(|port| self.listeners.iter().any(|listener| listener.1 == port))
+            port.is_ok_and(|port| self.ports.contains(&port))
         })
     }
 
     fn awaits_stop(&self) -> bool {
-        self.sent.is_none() && (self.wanted.is_some() || !self.listeners.is_empty())
+        self.sent.is_none() && (self.wanted.is_some() || !self.ports.is_empty())
     }
 }
 
@@ -135,9 +142,8 @@ pub(crate) fn accept(
     listener: &mio::net::TcpListener,
 ) -> io::Result<(mio::net::TcpStream, std::net::SocketAddr)> {
     let (accepted, mut state) = (listener.accept(), state());
-    if !state.listeners.iter().any(|(descriptor, _)| *descriptor == listener.as_raw_fd()) {
-        let port = listener.local_addr().map_or(0, |address| address.port());
-        state.listeners.push((listener.as_raw_fd(), port));
+    if accepted.is_ok() || state.ports.is_empty() {
+        state.ports.insert(listener.local_addr().map_or(0, |address| address.port()));
     }
     match &accepted {
         Ok((client, _)) => state.last_client = state.last_client.max(client.as_raw_fd()),
