@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -276,4 +276,14 @@ impl BuiltinContext<'_> {
         let (fs, stdin) = (fs.clone(), Some(input));
         BuiltinContext { args, env, variables, cwd, fs, stdin, shell: None }
     }
+}
+
+/// An operand's path. For a link that is written as a directory, as in `link/` or `.`, it is the target's.
+pub(crate) async fn operand(fs: &dyn crate::FileSystem, directory: &Path, name: &str) -> PathBuf {
+    let path = crate::builtins::resolve_path(directory, name);
+    if name.is_empty() || !matches!(name.rsplit('/').next(), Some("" | "." | "..")) {
+        return path;
+    }
+    let target = crate::fs::canonicalize(fs, &path).await;
+    target.unwrap_or(path)
 }
