@@ -12,6 +12,8 @@ const DATE = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle
 /** @param {string} kind */
 export const notFound = (kind) => ["Not found", h("p", { class: "links" }, `There is no such ${kind}. `, h("a", { href: "#/" }, "Go to the overview"))];
 
+export const forbidden = () => h("p", { class: "soft" }, "This page needs the admin role.");
+
 /** @param {string} is `good`, `busy`, `bad` or empty. @param {string} text */
 export const badge = (is, text) => h("span", { class: "state", "data-is": is }, text);
 

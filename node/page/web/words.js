@@ -84,11 +84,13 @@ export const isCompiling = (task) => task.state === "preparing" && task.compilin
 export function health(service, tasks = []) {
   const unplaced = tasks.filter((task) => taskIs(task) === "waiting" && task.err).map((task) => task.err);
   const why = [...new Set([...unplaced, ...service.why])];
-  const failed = tasks.filter((task) => taskIs(task) === "failed" && task.err && !isOld(task));
+  const update = service.update?.state ?? "";
+  // A slot can return to its old version, and the failure still explains the pause.
+  const hasPaused = (task) => update.endsWith("paused") && task.at >= service.update.at;
+  const failed = tasks.filter((task) => taskIs(task) === "failed" && task.err && (!isOld(task) || hasPaused(task)));
   const last = failed.sort((a, b) => b.at - a.at)[0];
   const isShort = service.done + service.finished < service.wanted;
-  if (last && isShort) why.unshift(`${taskName(last)} failed ${ago(last.at)}: ${cause(last.err)}`);
-  const update = service.update?.state ?? "";
+  if (last && (isShort || hasPaused(last))) why.unshift(`${taskName(last)} failed ${ago(last.at)}: ${cause(last.err)}`);
   if (!isShort && service.finished > 0 && service.done === 0 && !tasks.some(isCompiling)) {
     const note = service.repeats ? "Its restart policy starts it again. To run it once, set the restart condition to on-failure." : null;
     return { is: "good", word: "finished", why: [], note };

@@ -14,7 +14,7 @@ import { field, form } from "./form.js";
 /** How long a question waits for its list. */
 const LOSSES_WAIT_MS = 3000;
 
-/** @type {{name: string, url: string, warnings: string[]} | null} The link that was just renewed. */
+/** @type {{name: string, url: string, warnings: string[], wasOpen?: boolean} | null} The link that was just renewed. */
 let renewed = null;
 
 // A link is shown once.
@@ -39,6 +39,9 @@ export function linkSection(invitation, changed) {
     const { warnings } = await update(name, { uses: seats === uses ? null : seats, expires: value("expires") });
     return [`Changed the link of ${name}.`, ...warnings];
   };
+  // Another user can close the new link. Right after a renewal, `state` is still that of the old one.
+  if (renewed?.name === name && state !== "closed") renewed.wasOpen = true;
+  else if (renewed?.wasOpen) renewed = null;
   const isOver = expires !== null && expires <= Date.now();
   return h("section", { key: "link", class: "card", "aria-labelledby": "link" },
     h("div", { class: "heading" }, h("h2", { id: "link" }, "Link"), linkState(state)),

@@ -6,6 +6,7 @@ import { download } from "../download.js";
 import { h } from "../dom.js";
 import { KINDS } from "../editor/faults.js";
 import { nowOf, timeLeft } from "../expiry.js";
+import { forbidden } from "../parts.js";
 import { poll } from "../poll.js";
 import { perform } from "../removal.js";
 import { portUrls } from "../routes.js";
@@ -31,7 +32,7 @@ await new Promise((onload, onerror) =>
   document.head.append(Object.assign(document.createElement("link"), { rel: "stylesheet", href: "/class/style.css", onload, onerror })));
 
 /** `#/class`, which is an ordinary page. @param {() => void} changed */
-export const list = (changed) => ["Invitations", invitations(changed)];
+export const list = (changed) => ["Invitations", may("admin") ? invitations(changed) : forbidden()];
 
 /** @param {string} name @param {() => void} changed */
 export function view(name, changed) {
@@ -52,7 +53,7 @@ export function view(name, changed) {
 const linkAndKeys = (name, changed) => [
   `Link and keys of ${name}`,
   h("a", { key: "other", class: "button quiet", href: `#/class/${name}` }, "Follow the class"),
-  settings(name, (all) => timeControls(name, all, changed), changed)];
+  may("admin") ? settings(name, (all) => timeControls(name, all, changed), changed) : forbidden()];
 
 /** @param {string} name @param {Visitors} all @param {() => void} changed */
 function timeControls(name, all, changed) {
@@ -61,7 +62,7 @@ function timeControls(name, all, changed) {
     extension = target.value;
     changed();
   };
-  return all.visitors.length > 0 && [
+  return may("admin") && all.visitors.length > 0 && [
     h("label", { key: "by" }, "Extend by ", h("select", { onchange, value: extension }, Object.keys(MINUTES).map((text) => h("option", null, text)))),
     h("button", { key: "extend", type: "button", class: "quiet", onclick: () => extendAll(name, all) }, "Extend all"),
   ];
@@ -134,7 +135,7 @@ function card(visitor, now, routes, tasks, lent, fault) {
     h("p", { class: "actions" },
       app?.editable && h("a", { href: `#/code/${app.id}`, "aria-label": `Code of ${name}` }, "Code"),
       starter !== "" && action("Reset", () => reset(name, starter)),
-      expires && action("Extend", () => extend([visitor], now))));
+      expires && may("admin") && action("Extend", () => extend([visitor], now))));
 }
 
 /** @param {string} name @param {string} revision */

@@ -126,7 +126,7 @@ class CommandLine {
     const service = swarm.service.get(swarm.task.get(this.id)?.service ?? this.id);
     const bar = (/** @type {unknown} */ text, /** @type {unknown} */ action) => h("div", { class: "place" }, h("p", { role: "status" }, text), action);
     if (this.#temporary) {
-      const text = task?.state === "running" ? "In a temporary task: it has the service's image, variables and volumes, but not the failed task's own writes." : "The temporary task is starting …";
+      const text = task?.state === "running" ? "In a temporary task: it has the service's image and variables, and changes its real volumes. It lacks the failed task's other writes." : "The temporary task is starting …";
       return bar(text, button("Remove the temporary task", () => (this.leave(), this.changed(), this.#input.focus())));
     }
     const onchange = (/** @type {{target: HTMLSelectElement}} */ { target }) => ((this.#chosen = target.value), this.changed());

@@ -3,7 +3,7 @@
 import { copyable, when } from "../account.js";
 import { post } from "../ask.js";
 import { h } from "../dom.js";
-import { alert, badge, command } from "../parts.js";
+import { alert, badge, command, forbidden } from "../parts.js";
 import { expire } from "../poll.js";
 import { removeButton } from "../removal.js";
 import { may } from "../swarm.js";
@@ -28,8 +28,6 @@ const form = { error: "", name: "", token: "" };
 
 // A token is shown once.
 window.addEventListener("hashchange", () => Object.assign(form, { error: "", token: "" }));
-
-const forbidden = () => h("p", { class: "soft" }, "This page needs the admin role.");
 
 /** @type {import("../things.js").Page} */
 export function tokens(changed) {

@@ -64,7 +64,8 @@ export function volumes(changed) {
     alert(error),
     warnings(value?.warnings),
     (value || !error) && table({
-      id: "volumes", label: "Volumes", rows: value?.copies, key: (row) => `${row.node} ${row.name}`, sort: "Name", columns, empty: "No volumes yet.",
+      id: "volumes", label: "Volumes", rows: value?.copies, key: (row) => `${row.node} ${row.name}`, sort: "Name", columns,
+      empty: value?.warnings?.length ? "No volumes are listed." : "No volumes yet.",
     }, changed),
     command(link.stack ? "skep volume ls" : "skep volume ls --all"),
   ]];
