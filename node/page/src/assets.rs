@@ -150,6 +150,10 @@ mod tests {
             // XML namespaces are not addresses, and services share the web UI's host.
             let content = content.replace("http://www.w3.org/", "");
             let content = content.replace("http://${location.hostname}", "");
+            // The names of lent APIs and a field's example are only shown.
+            let shown = ["http://${lent.name}/", "http://${it.name}/", "http://${name}/"];
+            let content = shown.iter().fold(content, |rest, text| rest.replace(text, ""));
+            let content = content.replace("placeholder: \"https://", "");
             assert!(!content.contains("://"), "{path} leads elsewhere");
         }
     }

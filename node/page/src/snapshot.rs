@@ -50,9 +50,11 @@ pub(crate) async fn build_rows(
     }
     let versions: BTreeMap<_, _> =
         known.iter().map(|(service, _)| (service.id, service.spec_version)).collect();
-    let is_mixed = tasks.iter().any(|task| versions.get(&task.service) != Some(&task.spec_version));
+    let is_earlier = |task: &Task| versions.get(&task.service) != Some(&task.spec_version);
+    let is_mixed = tasks.iter().any(is_earlier);
     let current = if is_mixed { up_to_date(api).await? } else { BTreeSet::new() };
-    let is_old = |task: &Task| is_mixed && !current.contains(&task.id.to_string());
+    // That list omits the failed tasks of a paused update, although they have the newest spec.
+    let is_old = |task: &Task| is_earlier(task) && !current.contains(&task.id.to_string());
     let mut finished = finished(&tasks);
     let jobs = known.iter().filter(|(service, _)| service.spec.mode.is_job());
     let jobs: BTreeSet<_> = jobs.map(|(service, _)| service.id).collect();
