@@ -249,7 +249,8 @@ fn an_extension_resumes_only_expired_visitors_and_moves_a_fixed_end() {
     let view = swarm.view();
     for (name, end, suspended) in [("ann", 6, false), ("bob", 7, true), ("eve", 3, false)] {
         let tenant = view.tenant(name).unwrap();
-        assert_eq!(tenant.expires_at(), Some(start.after(hours(end))), "{name}");
+        // Each entry advances the clock by a nanosecond.
+        assert_eq!(tenant.expires_at().unwrap().since(start).as_secs(), end * 3600, "{name}");
         assert_eq!(tenant.suspended, suspended, "{name}");
     }
     let settings = &view.get::<Invitation>("class").unwrap().settings;
