@@ -293,7 +293,7 @@ struct Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        // SAFETY: this and the calls below have the signatures of the interface.
+        // SAFETY: the signature is that of the interface, and only this value has the handle.
         unsafe { host::release(self.handle) }
     }
 }
@@ -301,6 +301,7 @@ impl Drop for Session {
 impl Session {
     fn receive(&mut self, bytes: &[u8]) {
         let mut progress = host::Progress::default();
+        // SAFETY: the host only reads `bytes`, and fills `progress`.
         unsafe { host::receive(self.handle, bytes.as_ptr(), bytes.len(), &mut progress) };
         self.plaintext.extend(own::<u8>(progress.plaintext));
         self.unsent.extend(own::<u8>(progress.reply));
@@ -311,6 +312,7 @@ impl Session {
     /// The protocol that ALPN chose, and the server's chain.
     fn details(&self) -> (Option<Vec<u8>>, Vec<Certificate>) {
         let mut result = Default::default();
+        // SAFETY: `result` has the layout of the interface's result.
         unsafe { host::details(self.handle, &mut result) };
         let host::Details { cipher_names, protocol, certificates, distrust, .. } = result.1;
         drop((cipher_names.map(own::<u8>), own::<u8>(distrust.1.message)));
@@ -400,6 +402,7 @@ impl<S: Read + Write> TlsStream<S> {
     pub fn shutdown(&mut self) -> io::Result<()> {
         if !std::mem::replace(&mut self.session.is_shut_down, true) {
             let mut alert = Default::default();
+            // SAFETY: `alert` has the layout of the interface's result.
             unsafe { host::close(self.session.handle, &mut alert) };
             self.session.unsent.extend(own::<u8>(alert));
         }
@@ -461,6 +464,7 @@ impl<S: Read + Write> Write for TlsStream<S> {
         } else if self.session.writing == 0 && !bytes.is_empty() {
             self.check()?;
             let (count, mut outcome) = (bytes.len().min(CHUNK_MAX), Default::default());
+            // SAFETY: `count` is within `bytes`, which the host only reads.
             unsafe { host::send(self.session.handle, bytes.as_ptr(), count, &mut outcome) };
             self.session.unsent.extend(own::<u8>(value_of(outcome).map_err(io::Error::other)?));
             self.session.writing = count;
