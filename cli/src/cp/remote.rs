@@ -11,10 +11,10 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult};
 
 /// Writes standard input to the path `$1`, or to the name `$2` in that directory. An incomplete file
-/// replaces nothing, unless the path is a link.
+/// replaces nothing, unless the path is a link. An interrupted copy cannot remove its part, so the next one does.
 const PUT: &str = r#"to=$1; if test -d "$to"; then to=$to/${2:?name a file, not a directory}; fi
 if readlink -- "$to" >/dev/null; then cat >"$to"; exit; fi
-part=$to.skep-cp-$RANDOM$RANDOM
+rm -f -- "$to".skep-cp-*; part=$to.skep-cp-$RANDOM$RANDOM
 if test -f "$to"; then : >"$part" && chmod "$(stat -c %a -- "$to")" "$part" 2>/dev/null; fi
 if cat >"$part" && mv -- "$part" "$to"; then exit; fi; rm -f -- "$part"; exit 1"#;
 /// More than any message of the shell. The task decides what it writes there.

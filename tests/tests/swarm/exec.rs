@@ -35,7 +35,10 @@ fn a_follower_reaches_a_task_behind_nat_and_a_lost_leader_or_link_leaves_no_chil
     // A file for another node's task passes through its shell.
     let tasks = swarm[&*follower].skep(&["service", "ps", "-q", "web"])?.ok()?;
     let note = format!("{}:/tmp/note", tasks.trim());
+    swarm[&*follower].skep(&["exec", "web", "touch", "/tmp/note.skep-cp-1"])?.ok()?;
     swarm[&*follower].skep_input(&["cp", "-", &note], b"copied")?.ok()?;
+    let left = swarm[&*follower].skep(&["exec", "web", "ls", "/tmp"])?.ok()?;
+    assert!(!left.contains("skep-cp"), "an interrupted copy's part is still there: {left}");
     assert_eq!(swarm[&*follower].skep(&["cp", &note, "-"])?.ok()?, "copied");
 
     // The client runs outside the nodes' namespaces.
