@@ -51,7 +51,7 @@ fn a_crate_that_cannot_work_is_named_with_its_fix() {
         ),
         (
             "1|rumqttc v0.24.0| / 2|rustls-native-certs v0.7.3|",
-            "rustls-native-certs 0.7.3 (for rumqttc) is older than 0.8.0, the first that Skep adapts: \
+            "rustls-native-certs 0.7.3 (for rumqttc) is older than 0.8.1, the first that Skep adapts: \
              run `cargo update`, or use a newer rumqttc",
         ),
         (
