@@ -81,7 +81,8 @@ cargo xtask TASK
                    the most-downloaded packages, against the lists of those that load
   soak recipes [NAME...]
                    native Python packages, each in its shipped, oldest and newest version
-  soak originals   the same calls on Skep and on workerd, SQLite, OpenSSL, libpq, pip and npm
+  soak originals [NAME...]
+                   the same work on Skep and on CPython, Node.js, workerd, SQLite, pip and others
   soak lifecycle   random deploys, rollbacks, rotations and faults on four nodes; [MINUTES [SEED]],
                    by default 30 minutes from a new seed; 0 minutes runs one seed
   soak upgrade     a rolling upgrade of three nodes from each release, under load, and the

@@ -18,6 +18,7 @@ mod client_only;
 mod cloudflare;
 mod composition;
 mod confinement;
+mod cpu_time;
 mod crash;
 mod dashboards;
 mod databases;

@@ -6,7 +6,8 @@ use crate::{command, install, release, test};
 
 /// OpenSSL and libpq are compared in the runtime's own tests.
 const TLS: &str = "tls";
-const NAMES: [&str; 8] = ["buildah", "buses", "dash", "npm", "pip", "sqlite", TLS, "workerd"];
+const NAMES: [&str; 10] =
+    ["buildah", "buses", "dash", "node", "npm", "pip", "python", "sqlite", TLS, "workerd"];
 
 /// Runs the comparisons with the given names, or all of them.
 pub(crate) fn run(names: &[&str]) -> Result<()> {

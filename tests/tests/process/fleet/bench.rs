@@ -10,6 +10,7 @@ use skep_tests::memory_kb;
 
 use super::DELTAS;
 use super::harness::Fleet;
+use crate::cpu_time::cpu_seconds;
 
 const IDLE: Duration = Duration::from_secs(5);
 /// Lets the previous step's work end before the next measurement.
@@ -103,11 +104,4 @@ fn leader(fleet: &Fleet) -> Result<usize> {
         inspect.is_ok_and(|done| done.stdout.trim() == "true")
     });
     leader.context("no leader")
-}
-
-fn cpu_seconds(pid: u32) -> Result<f64> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
-    let ticks = fields.skip(11).take(2).map(str::parse::<f64>).sum::<Result<f64, _>>()?;
-    Ok(ticks / rustix::param::clock_ticks_per_second() as f64)
 }

@@ -3,9 +3,13 @@
 
 mod buildah;
 mod buses;
+mod conda;
 mod dash;
+mod jobs;
+mod node;
 mod npm;
 mod pip;
+mod python;
 mod random;
 mod sqlite;
 mod workerd;

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use skep_tests::Daemon;
 
-use super::workerd::node;
+use super::conda::node;
 use crate::differences::{TWO_MOUNTS, build_probes, check_against_manual};
 use crate::source_apps::shell;
 

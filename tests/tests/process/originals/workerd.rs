@@ -1,31 +1,16 @@
 //! The same calls to D1 and KV, and the same requests for assets, on Skep and on `wrangler dev`.
 
-use std::path::PathBuf;
-use std::process::Command;
-
 use anyhow::Result;
-use skep_tests::{Daemon, free_port, once_per_run, run};
+use skep_tests::{Daemon, free_port, once_per_run};
 
+use super::conda::node;
 use crate::differences::check_against_manual;
-use crate::pages::LIMIT;
 use crate::source_apps::{add_interpreter, shell};
 
-/// From conda-forge. Wrangler and `node:sqlite` need a newer one than many machines have.
-const NODE: &str = "nodejs=24.16.0";
 /// It names one version of workerd.
 const WRANGLER: &str = "wrangler@4.173.1";
 /// The entries of `VARIANTS` in `compare.mjs`.
 const VARIANTS: usize = 4;
-
-/// Installs Node.js, and returns the directory of its programs.
-pub(super) fn node() -> Result<PathBuf> {
-    let directory = once_per_run("original-node", |directory| {
-        let mut create = Command::new("micromamba");
-        create.args(["create", "-qy", "--override-channels", "-c", "conda-forge", NODE, "-p"]);
-        run(create.arg(directory.join("node")), b"", LIMIT)?.ok().map(drop)
-    })?;
-    Ok(directory.join("node/bin"))
-}
 
 #[test]
 #[ignore = "installs Node.js and Wrangler; `cargo xtask soak originals` runs it"]

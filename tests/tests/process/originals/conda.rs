@@ -1,0 +1,33 @@
+//! The original interpreters, from conda-forge.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::Result;
+use skep_tests::{once_per_run, run};
+
+use crate::pages::LIMIT;
+
+/// Wrangler and `node:sqlite` need a newer one than many machines have.
+const NODE: &str = "nodejs=24.16.0";
+/// The minor version of Skep's.
+const PYTHON: &str = "python=3.14.8";
+
+/// Installs Node.js, and returns the directory of its programs.
+pub(super) fn node() -> Result<PathBuf> {
+    install("node", &[NODE])
+}
+
+/// The same for CPython and pip.
+pub(super) fn python() -> Result<PathBuf> {
+    install("python", &[PYTHON, "pip"])
+}
+
+fn install(name: &str, packages: &[&str]) -> Result<PathBuf> {
+    let directory = once_per_run(&format!("original-{name}"), |directory| {
+        let mut create = Command::new("micromamba");
+        create.args(["create", "-qy", "--override-channels", "-c", "conda-forge"]).args(packages);
+        run(create.arg("-p").arg(directory.join(name)), b"", LIMIT)?.ok().map(drop)
+    })?;
+    Ok(directory.join(name).join("bin"))
+}
