@@ -10,25 +10,22 @@ import (
 // The runtime's own table has no entries in WASI.
 var ignored = map[int]bool{}
 
-func ignore(signal int) {
-	ignored[signal] = true
-	skep.Signal = deliverStop
-}
-
-func watchStop() {
-	skep.Signal = deliverStop
-	skep.WatchStop()
-}
-
-func deliverStop() bool {
-	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT} {
-		handlers.Lock()
-		isWanted := handlers.ref[signal] > 0
-		handlers.Unlock()
-		if isWanted {
-			process(signal)
-			return true
-		}
+func init() {
+	syscall.Raise = func(signal syscall.Signal) bool { return deliver(signal) || ignored[int(signal)] }
+	skep.Signal = func() bool {
+		return deliver(syscall.SIGTERM) || deliver(syscall.SIGINT) || ignored[int(syscall.SIGTERM)]
 	}
-	return ignored[int(syscall.SIGTERM)]
 }
+
+// deliver reports whether the program takes the signal.
+func deliver(signal syscall.Signal) bool {
+	handlers.Lock()
+	isWanted := signal < numSig && handlers.ref[signal] > 0
+	handlers.Unlock()
+	if isWanted {
+		process(signal)
+	}
+	return isWanted
+}
+
+func watchStop() { skep.WatchStop() }

@@ -30,11 +30,11 @@ const NPM_LOCK_BYTES_MAX: u64 = 512 << 20;
 const KEPT_BYTES_MAX: u64 = 256 << 20;
 /// Reaches `api/src/index.js` in a site at `apps/web/dist`. Of deeper files, only Python's are kept.
 const TEXT_DEPTH_MAX: usize = 6;
-const TEXT_EXTENSIONS: [&str; 20] = [
-    "cfg", "cjs", "cts", "in", "js", "json", "jsonc", "jsx", "lock", "lockb", "mjs", "mts", "rb",
-    "sh", "toml", "ts", "tsx", "txt", "wit", "yaml",
+const TEXT_EXTENSIONS: [&str; 22] = [
+    "cfg", "cjs", "cts", "env", "go", "in", "js", "json", "jsonc", "jsx", "lock", "lockb", "mjs",
+    "mts", "rb", "sh", "toml", "ts", "tsx", "txt", "wit", "yaml",
 ];
-const TEXT_NAMES: [&str; 4] = [".yarnrc.yml", "app.env", "config.yml", "go.mod"];
+const TEXT_NAMES: [&str; 3] = [".yarnrc.yml", "config.yml", "go.mod"];
 /// A compose file is often above its projects, as with `services/web`.
 const COMPOSE_LEVELS: usize = 3;
 
@@ -251,6 +251,7 @@ fn is_text(path: &Path, name: &str) -> bool {
     let is_near = path.components().count() <= TEXT_DEPTH_MAX;
     match path.extension().and_then(|extension| extension.to_str()) {
         _ if skep_api::site_rules::is_rule_file(name) => true,
+        _ if names::is_env_file(name) => is_near,
         Some("py") => true,
         Some("md") => path.as_os_str().eq_ignore_ascii_case("README.md"),
         Some(extension) => {

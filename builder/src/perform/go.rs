@@ -50,8 +50,11 @@ pub(super) async fn build(job: &Job<'_>, facts: &Facts, request: Request<'_>) ->
     let target = target(job, facts).await?;
     let list = ["list", "-e", go::FIELDS, "-deps", &target];
     let with_cgo = ask(job, command(job, "go").args(list).env("CGO_ENABLED", "1")).await?;
-    go::check_cgo(&with_cgo, &text)
+    let warning = go::check_cgo(&with_cgo, &text)
         .map_err(|it| it.within(&format!("cannot build {}", job.name)))?;
+    if let Some(warning) = warning {
+        (job.note)(&format!("Warning: {warning}"));
+    }
     let packages = ask(job, command(job, "go").args(list)).await?;
     let is_too_old = minor.is_some_and(|it| it < *TESTED.start());
     if go::needs_edits(&packages) && !is_too_old {
@@ -131,6 +134,11 @@ async fn build_adapted(
     }
     overlay.adapt_library(&toolchain)?;
     let others = overlay.adapt_packages(&toolchain, packages)?;
+    let home =
+        job.docker.start.and_then(|it| it.go.as_ref()).map_or(Path::new("/"), |it| &*it.home);
+    for (path, code) in packages.iter().flat_map(|it| it.located_files(home, &text)) {
+        overlay.put(path, &code)?;
+    }
     let version = &toolchain.goversion;
     if !job.is_quiet {
         let is_tested = go::minor_version(version).is_some_and(|it| TESTED.contains(&it));
@@ -216,7 +224,7 @@ impl Overlay {
                 replacements += &format!("\nreplace {} => ./{place}\n", module.path);
                 directory = project.join(".skep").join(name);
             }
-            self.put(directory.join(file), code)?;
+            self.put(directory.join(file), &code)?;
             names += &format!(", {name}");
         }
         if !replacements.is_empty() {

@@ -6,6 +6,7 @@ mod components;
 mod dockerfiles;
 mod entry_scripts;
 mod files;
+mod go;
 mod guesses;
 mod kinds;
 mod packages;

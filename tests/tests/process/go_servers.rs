@@ -124,6 +124,8 @@ fn a_go_server_uses_the_network_and_finishes_its_requests() -> Result<()> {
             ("/get?http://localhost:3001", "refused"),
             ("/udp", "ping!"),
             ("/contracts", "[]"),
+            ("/beside", "a page"),
+            ("/write", "written"),
             ("/hostname", "ada"),
             ("/zones", "01:00 09:00"),
             ("/nested", "parsed"),

@@ -127,6 +127,11 @@ impl Job<'_> {
         }
         let (facts, service) = (staged.as_ref().unwrap_or(facts), self.docker.service.cloned());
         let start = start::decide(context, &layout, facts, &service.unwrap_or_default(), report)?;
+        for (name, value) in start.go.iter().flat_map(|it| &it.variables) {
+            // Of two flags, Go takes the later one.
+            let own = self.variable(name).filter(|_| name == "GOFLAGS").unwrap_or_default();
+            variables.insert(name.clone(), Some(format!("{own} {value}").trim().to_owned()));
+        }
         if self.docker.service.is_none()
             && layout.base != Base::Compiled
             && !start.launch.command.is_empty()
@@ -156,7 +161,7 @@ impl Prepared {
     fn job<'a>(&'a self, outer: &Job<'a>, files: &'a BuildFiles) -> Job<'a> {
         Job {
             context: &self.directory,
-            target: self.start.package.as_ref().unwrap_or(&self.layout.target.1),
+            target: self.start.go.as_ref().map_or(&self.layout.target.1, |it| &it.package),
             variables: &self.variables,
             files: if self.stages.is_some() && self.layout.base != Base::Compiled {
                 files

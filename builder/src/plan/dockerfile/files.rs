@@ -17,6 +17,9 @@ use crate::plan::{self, Request};
 /// Package managers read these. Like env files, they reach a build but no image.
 const TOOL_SETTINGS: [&str; 3] = [".npmrc", ".yarnrc", ".yarnrc.yml"];
 
+/// The usual env file of a Go module with Viper.
+pub(super) const VIPER_ENV: &str = "app.env";
+
 /// The directories that the usual base images have, with all above them.
 const OF_BASE: &str = "/bin /docker-entrypoint.d /etc/nginx/conf.d /home/node /mnt /opt /root /srv \
     /tmp /usr/bin /usr/lib /usr/local/apache2/conf /usr/local/apache2/htdocs /usr/local/bin \
@@ -116,7 +119,8 @@ pub(crate) fn of_context(
     let mut entries = plan::sources(facts, request, &links, report)?.entries;
     for path in facts.paths() {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if (names::is_env_file(&name) || TOOL_SETTINGS.contains(&&*name))
+        let is_of_viper = name == VIPER_ENV && facts.has_file(path.with_file_name("go.mod"));
+        if (names::is_env_file(&name) || is_of_viper || TOOL_SETTINGS.contains(&&*name))
             && facts.has_file(path)
             && facts.entry(path).is_some_and(|entry| entry.link.is_none())
             && facts.dockerignore.as_ref().is_ok_and(|rules| rules.ignoring(path).is_none())

@@ -7,7 +7,7 @@
 
 pub(crate) mod choice;
 pub(crate) mod files;
-mod go;
+pub(crate) mod go;
 mod member;
 mod native;
 mod packages;
@@ -92,8 +92,7 @@ pub(crate) struct Layout {
     pub(crate) path_rules: PathRules,
     /// The scripts that have to run, in order.
     pub(crate) pending: Vec<Rc<Script>>,
-    /// Each file that `go build` writes, with its package.
-    go_binaries: Vec<(String, String)>,
+    go_builds: Vec<go::Build>,
     /// The files that Skep adds to the stage's.
     added: Files,
     stage: Stage,
@@ -145,11 +144,14 @@ impl Layout {
         match base {
             Base::Site(root) => layout.find_site(context, root, report)?,
             Base::Compiled => {
-                layout.target = installs.program.unwrap_or_default();
-                layout.go_binaries = installs.go_binaries;
+                layout.add_mounts(context, report);
+                let unbuilt = || Some((go::module(&layout)?.1, String::new()));
+                layout.target = installs.program.or_else(unbuilt).unwrap_or_default();
+                layout.go_builds = installs.go_builds;
                 // Go takes its working directory from there.
                 let directory = layout.root.display().to_string();
                 layout.stage.environment.insert("PWD".to_owned(), directory);
+                layout.root = files::absolute(&layout.root, service.map_or("", |it| &it.directory));
             }
             Base::Node | Base::Python => {
                 layout.add_mounts(context, report);

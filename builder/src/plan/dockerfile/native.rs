@@ -16,9 +16,13 @@ pub(super) fn take_arguments(
     let is_site = layout.base != Base::Compiled;
     let last =
         commands.pop_if(|it| !is_site || is_among("nginx httpd-foreground", it.step.program()));
-    if let Some(Command { step, .. }) = last.filter(|_| !is_site) {
+    if let Some(Command { step, directory, .. }) = last.filter(|_| !is_site) {
         let words = Vec::from_iter(step.words.iter().map(|word| word.text.clone()));
         launch.variables.extend(step.split_variables().0);
+        // Go follows it, also after `cd` or with the service's `working_dir`.
+        if directory != layout.stage.directory {
+            launch.variables.insert("PWD".to_owned(), directory.display().to_string());
+        }
         launch.command = match step.program() {
             "cargo" | "go" | "air" => {
                 words.into_iter().skip_while(|it| it != "--").skip(1).collect()

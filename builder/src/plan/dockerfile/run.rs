@@ -51,8 +51,7 @@ pub(super) struct Installs {
     pub(super) package: Files,
     /// A Rust or Go project's directory in the context, and its build target.
     pub(super) program: Option<(PathBuf, String)>,
-    /// Each file that `go build` writes, with its package.
-    pub(super) go_binaries: Vec<(String, String)>,
+    pub(super) go_builds: Vec<super::go::Build>,
     /// Instructions and commands, with their lines.
     pub(super) without_effect: BTreeSet<(usize, String)>,
 }
@@ -275,7 +274,7 @@ impl Run<'_> {
                 self.script(command, directory, "build", rest)?;
             }
             ["go", "mod" | "get", ..] | ["cargo", "fetch" | "init" | "new", ..] => {}
-            ["go" | "cargo", "build" | "install" | "chef", ..] => self.compile(directory, words)?,
+            ["go" | "cargo", "build" | "install" | "chef", ..] => self.compile(command, words)?,
             _ => return None,
         }
         Some(())
@@ -403,7 +402,8 @@ impl Run<'_> {
         }))
     }
 
-    fn compile(&mut self, directory: &Path, words: &[&str]) -> Option<()> {
+    fn compile(&mut self, command: &Command, words: &[&str]) -> Option<()> {
+        let directory = command.directory.as_path();
         // cargo-chef only fills Docker's cache. Later stages copy its list of dependencies.
         if words.contains(&"cargo-chef") {
             return Some(());
@@ -422,8 +422,9 @@ impl Run<'_> {
             ["go", "install", .., tool] if tool.contains('@') => return None,
             ["cargo", ..] => option(words, "--bin -p --package").unwrap_or_default().to_owned(),
             [.., before, last] => {
-                let is_package =
-                    *before != "-o" && !last.starts_with('-') && last.contains(['.', '/']);
+                let is_package = !is_among("-o -ldflags -tags", before)
+                    && !last.starts_with('-')
+                    && last.contains(['.', '/']);
                 let mut package = files::absolute(directory, if is_package { last } else { "." });
                 if is_package && (last.ends_with(".go") || last.ends_with("...")) {
                     package.pop();
@@ -433,11 +434,12 @@ impl Run<'_> {
             _ => return None,
         };
         if words[0] == "go" {
-            let name = super::go::binary(option(words, "-o"), &target);
-            self.installs.go_binaries.push((name, target.clone()));
+            let inherited = |name: &str| self.stage.variables().remove(name);
+            let build = super::go::Build::of(command, (top, target.clone()), inherited);
+            self.installs.go_builds.push(build);
         }
         self.installs.program = Some((source.with_file_name(""), target));
-        let lost = "--features -F --all-features --no-default-features -tags -ldflags";
+        let lost = "--features -F --all-features --no-default-features";
         self.lose(words, |it| is_among(lost, it));
         Some(())
     }

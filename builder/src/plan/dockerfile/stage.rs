@@ -156,8 +156,9 @@ impl Reader<'_> {
             None => {
                 let own = HOMES.into_iter().find(|it| image.starts_with(it.0));
                 let directory = own.map_or("/", |it| it.1).into();
-                let arguments =
-                    [("PATH".to_owned(), "/usr/local/bin:/usr/bin:/bin".to_owned())].into();
+                let go_path = image.contains("golang").then_some(("GOPATH", "/go"));
+                let preset = go_path.into_iter().chain([("PATH", "/usr/local/bin:/usr/bin:/bin")]);
+                let arguments = preset.map(|it| (it.0.to_owned(), it.1.to_owned())).collect();
                 let (base, line) = (base_of(&image), from.line);
                 Stage { arguments, base, image, line, directory, ..Stage::default() }
             }

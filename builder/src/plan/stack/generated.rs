@@ -35,7 +35,7 @@ pub(crate) fn compose_file(facts: &Facts, tenant: Option<&str>) -> Result<String
     } else if let Some(Kind::Rust) = kind {
         crate::plan::rust::add_env_file(facts, &mut compose);
     } else if let Some(Kind::Go) = kind {
-        crate::plan::go::add_env_files(facts, &mut compose);
+        crate::plan::go::settings::add_secrets(facts, &mut compose);
     }
     let services = compose["services"].as_object_mut().into_iter().flat_map(Map::values_mut);
     // On another node, the app would create an empty database and accept writes to it.

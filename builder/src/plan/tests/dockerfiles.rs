@@ -512,20 +512,3 @@ fn a_build_script_gets_its_arguments() {
         );
     }
 }
-
-#[test]
-fn the_command_chooses_among_go_packages() {
-    let both = "RUN go build -o /bin/api ./cmd/a && go install ./cmd/b";
-    for (lines, package, arguments) in [
-        (format!("{both}\nCMD [\"/bin/api\", \"serve\"]"), "cmd/a", "serve"),
-        (format!("{both}\nCMD [\"b\"]"), "cmd/b", ""),
-        ("CMD go run -tags x ./cmd/a serve".to_owned(), "cmd/a", "serve"),
-        ("CMD go run cmd/b/b.go cmd/b/c.go -v".to_owned(), "cmd/b", "-v"),
-    ] {
-        let text = format!("FROM golang\nWORKDIR /w\nCOPY . .\nEXPOSE 80\n{lines}");
-        let files = "go.mod>|cmd/a/a.go>http.ListenAndServe()|cmd/b/b.go>";
-        let (_, start, _) = plan(files, &text, "", ("", ""), Invocation::default()).unwrap();
-        assert_eq!(start.package.as_deref(), Some(package), "{lines}");
-        assert_eq!(start.launch.command.join(" "), arguments);
-    }
-}

@@ -88,8 +88,8 @@ pub(crate) struct Start {
     pub(in crate::plan) generators: Vec<serde_json::Value>,
     /// The build script that a Dockerfile runs, which is empty if it runs none.
     pub(crate) script: Option<String>,
-    /// The Go package that the command starts.
-    pub(crate) package: Option<String>,
+    /// The Go program that the command starts.
+    pub(crate) go: Option<super::go::Build>,
     /// The file name of the program that it starts, which may be one of several Cargo targets.
     pub(crate) binary: Option<String>,
 }
@@ -192,10 +192,10 @@ pub(crate) fn decide(
     if layout.base == Base::Compiled {
         start.launch.env_file = planner.env_file(context, report);
     }
-    let (package, arguments) = super::go::started(layout, &reading.commands).unzip();
+    let (go, arguments) = super::go::started(layout, &reading.commands).unzip();
     start.binary = reading.commands.last().map(|it| it.step.program().to_owned());
     native::take_arguments(layout, service, reading.commands, &mut start.launch, report);
-    start.package = package;
+    start.go = go;
     if let Some(arguments) = arguments.flatten() {
         start.launch.command = arguments;
     }
@@ -444,10 +444,11 @@ impl Planner<'_> {
 
     fn env_file(&self, context: &Context<'_>, report: &mut Report) -> Option<(String, String)> {
         let Layout { stage, root, home, .. } = self.layout;
-        let (name, text) = context.text(&stage.files, &root.join(".env"))?;
+        let read = |file| Some((file, context.text(&stage.files, &root.join(file))?));
+        let (file, (name, text)) = read(".env").or_else(|| read(files::VIPER_ENV))?;
         let home =
             if self.layout.base == Base::Compiled { root.as_path() } else { Path::new(home) };
-        let target = home.join(".env").display().to_string();
+        let target = home.join(file).display().to_string();
         let is_hidden = self.service.mounts.iter().any(|it| Path::new(&target).starts_with(it));
         if text.trim().is_empty() || is_hidden {
             return None;

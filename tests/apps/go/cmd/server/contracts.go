@@ -11,6 +11,8 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"runtime"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -87,6 +89,19 @@ func contracts(*http.Request) (any, error) {
 	_, err = near.Read(buffer)
 	expect("Close during Read", err, net.ErrClosed)
 	far.Close()
+
+	near, far = connected(listener)
+	var hasRead atomic.Bool
+	go func() { far.Read(buffer); hasRead.Store(true) }()
+	runtime.Gosched()
+	near.Write(buffer[:1])
+	for start := time.Now(); !hasRead.Load() && time.Since(start) < 5*time.Second; {
+		runtime.Gosched()
+	}
+	holds("Read beside a busy goroutine", hasRead.Load())
+	near.Close()
+	far.Close()
+
 	listener.SetDeadline(soon())
 	_, err = listener.Accept()
 	expect("accept deadline", err, os.ErrDeadlineExceeded)
@@ -105,5 +120,12 @@ func contracts(*http.Request) (any, error) {
 
 	signal.Ignore(syscall.SIGHUP)
 	holds("Ignored", signal.Ignored(syscall.SIGHUP) && !signal.Ignored(syscall.SIGUSR1))
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGUSR1)
+	defer signal.Stop(signals)
+	for _, it := range []syscall.Signal{0, syscall.SIGHUP, syscall.SIGUSR1} {
+		expect("own signal", must(os.FindProcess(os.Getpid())).Signal(it), nil)
+	}
+	holds("Notify", <-signals == syscall.SIGUSR1)
 	return broken, nil
 }

@@ -12,6 +12,8 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 	"time"
@@ -64,6 +66,14 @@ func main() {
 	handle("/get", get)
 	handle("/udp", datagram)
 	handle("/contracts", contracts)
+	handle("/beside", func(*http.Request) (any, error) {
+		_, source, _, _ := runtime.Caller(0)
+		page, err := os.ReadFile(filepath.Join(source, "../../../pages/index.txt"))
+		return string(page), err
+	})
+	handle("/write", func(*http.Request) (any, error) {
+		return "written", errors.Join(os.MkdirAll("logs", 0o755), os.WriteFile("logs/a.log", nil, 0o644))
+	})
 	handle("/hostname", func(*http.Request) (any, error) { return os.Hostname() })
 	handle("/panic", func(*http.Request) (any, error) { panic("on purpose") })
 	handle("/peer", func(r *http.Request) (any, error) { return r.RemoteAddr, nil })

@@ -3,14 +3,14 @@
 //! Go's library has no sockets in WASI. The files of `builder/go/` add them through Go's `-overlay`,
 //! so nothing changes on disk. The build fails if an edit does not apply.
 
+pub(crate) mod settings;
+
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use crate::diagnostics::{Error, Result};
-use crate::facts::Facts;
 
 /// The minor versions of Go 1 with which the edits are tested.
 pub(crate) const TESTED: RangeInclusive<u32> = 22..=26;
@@ -21,20 +21,24 @@ pub(crate) const FIELDS: &str =
     "-json=ImportPath,Name,Dir,Standard,GoFiles,CgoFiles,IgnoredGoFiles,Deps,Module";
 
 /// The added files of the standard library, by package.
-pub(crate) const LIBRARY: [(&str, &str); 6] = [
-    ("internal/poll", include_str!("../../go/host.go")),
-    ("net", include_str!("../../go/net.go")),
-    ("net/http", include_str!("../../go/http.go")),
-    ("os/signal", include_str!("../../go/signal.go")),
-    ("crypto/x509", include_str!("../../go/x509.go")),
-    ("time", include_str!("../../go/time.go")),
+pub(crate) const LIBRARY: [(&str, &str); 8] = [
+    ("runtime", include_str!("../../../go/runtime.go")),
+    ("syscall", include_str!("../../../go/syscall.go")),
+    ("internal/poll", include_str!("../../../go/host.go")),
+    ("net", include_str!("../../../go/net.go")),
+    ("net/http", include_str!("../../../go/http.go")),
+    ("os/signal", include_str!("../../../go/signal.go")),
+    ("crypto/x509", include_str!("../../../go/x509.go")),
+    ("time", include_str!("../../../go/time.go")),
 ];
 
 /// The result of setting a socket option, and the only text that an edit may find several times.
 const NO_OPTION: &str = "syscall.ENOPROTOOPT";
 
 /// A file of the standard library, a text in it, and its replacement, in which `$0` is that text.
-pub(crate) const EDITS: [[&str; 3]; 19] = [
+pub(crate) const EDITS: [[&str; 3]; 21] = [
+    ["runtime/proc.go", "if pp.schedtick%61 == 0 &&", "pollIfDue(); $0"],
+    ["syscall/syscall_wasip1.go", "ProcExit(128 + int32(signum))", "if !survives(signum) { $0 }"],
     ["net/net_fake.go", "func socket(", "func inProcessSocket("],
     ["net/fd_fake.go", "type netFD struct {", "$0 isAccepted bool"],
     ["net/fd_fake.go", "newFD(\"tcp\", d)", "acceptedFD(d)"],
@@ -60,7 +64,7 @@ pub(crate) const EDITS: [[&str; 3]; 19] = [
     ],
     ["time/zoneinfo_wasip1.go", "func initLocal(", "func initWithoutZone("],
     ["os/signal/signal_unix.go", "signal_ignored(uint32(sig))", "ignored[sig]"],
-    ["os/signal/signal_unix.go", "signal_ignore(uint32(sig))", "ignore(sig)"],
+    ["os/signal/signal_unix.go", "signal_ignore(uint32(sig))", "ignored[sig] = true"],
     ["os/signal/signal_unix.go", "signal_enable(uint32(sig))", "delete(ignored, sig)"],
     [
         "os/sys_bsd.go",
@@ -69,17 +73,71 @@ pub(crate) const EDITS: [[&str; 3]; 19] = [
     ],
 ];
 
-/// Packages that define a function for each system, and in some versions not for WASI.
-const GAPS: [(&str, &str, &str); 2] = [
-    ("github.com/lib/pq", "userCurrent(", include_str!("../../go/pq.go")),
-    ("github.com/sirupsen/logrus", "isTerminal(", include_str!("../../go/logrus.go")),
+/// A file for the versions of a package that do not compile for WASI.
+struct Gap {
+    package: &'static str,
+    /// The code of those versions has the first text, and lacks the second.
+    signs: (&'static str, Option<&'static str>),
+    /// Its name and text. It replaces a file of that name.
+    file: (&'static str, &'static str),
+}
+
+const GAPS: [Gap; 6] = [
+    Gap {
+        package: "github.com/lib/pq",
+        signs: ("userCurrent(", Some("func userCurrent(")),
+        file: (ADDED, include_str!("../../../go/pq.go")),
+    },
+    Gap {
+        package: "github.com/sirupsen/logrus",
+        signs: ("isTerminal(", Some("func isTerminal(")),
+        file: (ADDED, include_str!("../../../go/logrus.go")),
+    },
+    // gin and Echo import it.
+    Gap {
+        package: "github.com/mattn/go-isatty",
+        signs: ("package isatty", Some("func IsTerminal(")),
+        file: ("isatty_others.go", include_str!("../../../go/isatty.go")),
+    },
+    // Viper imports it.
+    Gap {
+        package: "github.com/fsnotify/fsnotify",
+        signs: ("type Event struct", Some("func NewWatcher(")),
+        file: (ADDED, include_str!("../../../go/fsnotify.go")),
+    },
+    // Prometheus's client imports it.
+    Gap {
+        package: "github.com/prometheus/procfs",
+        signs: ("syscall.Statfs(", None),
+        file: ("fs_statfs_type.go", include_str!("../../../go/procfs.go")),
+    },
+    // Fiber imports it.
+    Gap {
+        package: "github.com/valyala/fasthttp/reuseport",
+        signs: ("tcplisten.Config", None),
+        file: ("reuseport.go", include_str!("../../../go/reuseport.go")),
+    },
 ];
 
-/// Fiber imports this package, whose file of the same name makes Unix's system calls.
-const REUSEPORT: &str = "github.com/valyala/fasthttp/reuseport";
+/// It exits if it cannot watch its file. This is its package, its file, a text and what follows that.
+const VIPER: [&str; 4] = [
+    "github.com/spf13/viper",
+    "viper.go",
+    "func (v *Viper) WatchConfig() {",
+    r#" println("Viper cannot watch files in a task, so changed settings need a restart"); return"#,
+];
+
+/// A file with this call may find its project's directory from its own path.
+const OWN_PATH: &str = "runtime.Caller(0)";
+
+/// The starts of the import paths of drivers for database servers.
+const DRIVERS: [&str; 3] =
+    ["github.com/lib/pq", "github.com/jackc/pgx", "github.com/go-sql-driver/mysql"];
 
 /// Without cgo, it compiles to a driver that only returns errors.
 const SQLITE: &str = "github.com/mattn/go-sqlite3";
+
+const SERVER_NAMES: [&str; 7] = ["api", "apiserver", "app", "http", "rest", "server", "web"];
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -98,6 +156,8 @@ pub(crate) struct Package {
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(crate) struct Module {
+    /// It is the project's own.
+    main: bool,
     pub(crate) path: String,
     pub(crate) dir: PathBuf,
     pub(crate) go_mod: PathBuf,
@@ -112,14 +172,31 @@ impl Package {
     }
 
     /// The name and text of the file that it needs for WASI.
-    pub(crate) fn addition(&self, read: Read<'_>) -> Option<(&'static str, &'static str)> {
-        if self.import_path == REUSEPORT {
-            let is_used = self.go_files.iter().any(|it| it == "reuseport.go");
-            return is_used.then_some(("reuseport.go", include_str!("../../go/reuseport.go")));
+    pub(crate) fn addition(&self, read: Read<'_>) -> Option<(&'static str, String)> {
+        let [viper, name, start, rest] = VIPER;
+        if self.import_path == viper {
+            let text = read(&self.dir.join(name));
+            return text
+                .contains(start)
+                .then(|| (name, text.replace(start, &[start, rest].concat())));
         }
-        let (_, call, file) = GAPS.into_iter().find(|(name, ..)| *name == self.import_path)?;
+        let Gap { signs, file, .. } = GAPS.into_iter().find(|it| it.package == self.import_path)?;
         let code = String::from_iter(self.texts(&self.go_files, read));
-        (code.contains(call) && !code.contains(&format!("func {call}"))).then_some((ADDED, file))
+        let has_gap = code.contains(signs.0) && signs.1.is_none_or(|it| !code.contains(it));
+        has_gap.then(|| (file.0, file.1.to_owned()))
+    }
+
+    /// The project's files that ask for their own path, each with a text that states it below `home`.
+    /// `-trimpath` would give them an import path, under which no file is found.
+    pub(crate) fn located_files(&self, home: &Path, read: Read<'_>) -> Vec<(PathBuf, String)> {
+        let inside = self.dir.strip_prefix(&self.module.dir).ok().filter(|_| self.module.main);
+        let located = |name: &String| {
+            let (stated, path) = (home.join(inside?).join(name), self.dir.join(name));
+            let text = Some(read(&path)).filter(|it| it.contains(OWN_PATH))?;
+            let text = text.trim_start_matches('\u{feff}');
+            Some((path, format!("//line {}:1\n{text}", stated.display())))
+        };
+        self.go_files.iter().filter_map(located).collect()
     }
 
     /// A package whose build constraints mention cgo can do without it.
@@ -152,32 +229,17 @@ pub(crate) fn listens(module: &[u8]) -> bool {
     module.windows(name.len()).any(|it| it == name)
 }
 
-/// Gives the generated service its env files as secrets, if it has a library that reads them.
-pub(crate) fn add_env_files(facts: &Facts, compose: &mut Value) {
-    let manifest = facts.text("go.mod").unwrap_or_default();
-    if !["dotenv", "gotenv", "viper"].iter().any(|name| manifest.contains(name)) {
-        return;
-    }
-    let mut secrets = Vec::new();
-    for (file, source) in [(".env", "dotenv"), ("app.env", "app-env")] {
-        let is_own = facts.entry(Path::new(file)).is_some_and(|it| it.link.is_none());
-        if is_own && facts.text(file).is_some_and(|it| !it.trim().is_empty()) {
-            compose["secrets"][source] = json!({ "file": file });
-            secrets.push(json!({ "source": source, "target": format!("/{file}") }));
-        }
-    }
-    let services = compose["services"].as_object_mut().filter(|_| !secrets.is_empty());
-    for service in services.into_iter().flat_map(|it| it.values_mut()) {
-        service["secrets"] = secrets.clone().into();
-    }
-}
-
-/// `packages` were listed with cgo turned on.
-pub(crate) fn check_cgo(packages: &[Package], read: Read<'_>) -> Result<()> {
+/// `packages` were listed with cgo turned on. Returns a warning if SQLite is only one of the drivers.
+pub(crate) fn check_cgo(packages: &[Package], read: Read<'_>) -> Result<Option<String>> {
     let found = packages.iter().filter(|it| it.needs_cgo(read));
     let names = Vec::from_iter(found.map(|it| it.import_path.as_str()));
+    let is_driver = |it: &Package| DRIVERS.iter().any(|name| it.import_path.starts_with(name));
     if names.is_empty() {
-        return Ok(());
+        return Ok(None);
+    } else if names == [SQLITE] && packages.iter().any(is_driver) {
+        return Ok(Some(format!(
+            "{SQLITE} needs cgo, so it opens no database; select PostgreSQL or MySQL"
+        )));
     }
     let hint = match names.contains(&SQLITE) {
         true => "use PostgreSQL or MySQL, whose drivers are written in Go",
@@ -191,14 +253,18 @@ pub(crate) fn is_main(source: &str) -> bool {
     source.lines().any(|line| line.split_whitespace().take(2).eq(["package", "main"]))
 }
 
-/// Of a module's packages, the only command, or else the only one that uses HTTP.
+/// Of a module's packages, the only command, the only one that uses HTTP, or the only one of those
+/// that is named like a server.
 pub(crate) fn main_package(packages: &[Package]) -> Result<&Package> {
     let all = Vec::from_iter(packages.iter().filter(|it| it.name == "main"));
     let uses_http = |it: &&Package| it.deps.iter().any(|name| name == "net/http");
     let servers = Vec::from_iter(all.iter().copied().filter(uses_http));
-    match (&all[..], &servers[..]) {
-        ([only], _) | (_, [only]) => Ok(only),
-        ([], _) => Err(Error::new("the Go module has no package `main`").hint("add a command")),
+    let has_usual_name =
+        |it: &&Package| SERVER_NAMES.iter().any(|name| Path::new(&it.import_path).ends_with(name));
+    let named = Vec::from_iter(servers.iter().copied().filter(has_usual_name));
+    match (&all[..], &servers[..], &named[..]) {
+        ([only], ..) | (_, [only], _) | (.., [only]) => Ok(only),
+        ([], ..) => Err(Error::new("the Go module has no package `main`").hint("add a command")),
         _ => {
             let names = Vec::from_iter(all.iter().map(|it| it.import_path.as_str())).join(", ");
             Err(Error::new(format!("the Go module has several commands: {names}"))
@@ -233,6 +299,8 @@ pub(crate) fn is_data(path: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     /// Each file's name is its text.
@@ -260,17 +328,41 @@ mod tests {
     }
 
     #[test]
-    fn a_function_is_added_only_to_versions_that_lack_it() {
-        for (code, lacks) in [("userCurrent()", true), ("func userCurrent()", false), ("", false)] {
-            let list = packages(json!([{"ImportPath": "github.com/lib/pq", "GoFiles": [code]}]));
-            assert_eq!(list[0].addition(&read).is_some(), lacks, "{code}");
+    fn sqlite_beside_another_driver_is_a_warning() {
+        let sqlite = json!({"ImportPath": SQLITE, "CgoFiles": ["c"]});
+        let list = packages(json!([sqlite, {"ImportPath": "github.com/jackc/pgx/v5"}]));
+        assert!(check_cgo(&list, &read).unwrap().unwrap().starts_with(SQLITE));
+    }
+
+    #[test]
+    fn a_file_is_added_only_to_versions_with_the_gap() {
+        for Gap { package, signs: (sign, cure), file } in GAPS {
+            let added = |code: &[&str]| {
+                let list = packages(json!([{"ImportPath": package, "GoFiles": code}]));
+                list[0].addition(&read).map(|(name, _)| name)
+            };
+            assert_eq!((added(&[sign]), added(&[])), (Some(file.0), None), "{package}");
+            assert_eq!(cure.and_then(|cure| added(&[sign, cure])), None, "{package}");
         }
     }
 
     #[test]
-    fn fibers_listener_is_replaced() {
-        let list = packages(json!([{"ImportPath": REUSEPORT, "GoFiles": ["reuseport.go"]}]));
-        assert_eq!(list[0].addition(&read).map(|(name, _)| name), Some("reuseport.go"));
+    fn viper_says_that_it_cannot_watch_and_keeps_its_lines() {
+        let list = packages(json!([{"ImportPath": VIPER[0]}]));
+        let (_, text) = list[0].addition(&|_| format!("{}\n}}", VIPER[2])).unwrap();
+        assert!(text.contains("cannot watch") && text.ends_with("return\n}"), "{text}");
+        assert_eq!(text.lines().count(), 2);
+    }
+
+    #[test]
+    fn only_the_projects_files_are_told_their_path() {
+        for (is_main, code, count) in [(true, OWN_PATH, 1), (false, OWN_PATH, 0), (true, "", 0)] {
+            let module = json!({"Main": is_main, "Dir": "/p"});
+            let list = packages(json!([{"Dir": "/p/a", "GoFiles": ["b.go"], "Module": module}]));
+            let found = list[0].located_files("/app".as_ref(), &|_| code.to_owned());
+            let expected = (PathBuf::from("/p/a/b.go"), format!("//line /app/a/b.go:1\n{code}"));
+            assert_eq!(found, vec![expected; count]);
+        }
     }
 
     #[test]
@@ -294,9 +386,11 @@ mod tests {
     fn the_only_command_or_server_is_built() {
         let tool = json!({"ImportPath": "tool", "Name": "main"});
         let server = json!({"ImportPath": "server", "Name": "main", "Deps": ["net/http"]});
+        let seed = json!({"ImportPath": "seed", "Name": "main", "Deps": ["net/http"]});
         for (list, expected) in [
+            (json!([tool, seed]), Some("seed")),
+            (json!([seed, server]), Some("server")),
             (json!([tool, {"Name": "library"}]), Some("tool")),
-            (json!([tool, server]), Some("server")),
             (json!([server, server]), None),
             (json!([]), None),
         ] {
