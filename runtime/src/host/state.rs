@@ -13,7 +13,7 @@ use wasmtime_wasi_tls::{WasiTlsCtx, WasiTlsCtxView, WasiTlsView};
 
 use crate::OutputStream;
 use crate::host::files::{Files, FilesView};
-use crate::host::http::{Client, EarlyBody};
+use crate::host::http::{Client, response};
 use crate::host::lifecycle::{self, OpenStdin, StopSignals};
 use crate::host::preview1::Descriptors;
 use crate::host::profile::{self, Interpreter};
@@ -31,7 +31,7 @@ pub(crate) struct State {
     /// Created on first use.
     tls: Option<WasiTlsCtx>,
     pub(crate) client: Client,
-    pub(crate) early_body: EarlyBody,
+    pub(crate) response: response::Progress,
     pub(crate) upstream_waits: UpstreamWaits,
     table: ResourceTable,
     task: Arc<Task>,
@@ -65,7 +65,7 @@ impl State {
             http: WasiHttpCtx::new(),
             tls: None,
             client: Client::new(task.clone()),
-            early_body: EarlyBody::default(),
+            response: response::Progress::default(),
             upstream_waits: UpstreamWaits::default(),
             table,
             task: task.clone(),
@@ -169,7 +169,7 @@ pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<State>> {
     crate::host::tls::add_to_linker(&mut linker)?;
     crate::host::add_to_linker(&mut linker)?;
     linker.allow_shadowing(true);
-    EarlyBody::add_to_linker(&mut linker)?;
+    response::add_to_linker(&mut linker)?;
     #[cfg(feature = "wasi-0-3")]
     {
         crate::host::p3::add_to_linker(&mut linker)?;

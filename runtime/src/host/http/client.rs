@@ -40,7 +40,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
 /// How much of a body a guest writes at once. The host buffers one such chunk per body.
-const BODY_CHUNK_MAX: usize = 64 << 10;
+pub(super) const BODY_CHUNK_MAX: usize = 64 << 10;
 /// How many of a guest's open spans are remembered, the innermost ones. A guest need not end them.
 const OPEN_SPANS_MAX: usize = 64;
 

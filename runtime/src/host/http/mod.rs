@@ -4,11 +4,11 @@ mod buffer;
 #[cfg(feature = "wasi-0-3")]
 mod callers;
 mod client;
-mod early_body;
 mod fetch;
 mod framing;
 mod grpc;
 mod outgoing_bodies;
+pub(crate) mod response;
 mod tls;
 #[cfg(feature = "wasi-0-3")]
 mod whole;
@@ -18,7 +18,6 @@ pub(crate) use buffer::{Buffer, ReceiveError, whole_body};
 pub(crate) use callers::{LastYield, add_senders_to_linker, enter_caller, note_yield};
 pub use client::Stream;
 pub(crate) use client::{AppHandler, Client, Trace};
-pub(crate) use early_body::EarlyBody;
 pub(crate) use fetch::fetch;
 pub use framing::ServedBody;
 pub(crate) use framing::collapse_content_length;

@@ -1,4 +1,5 @@
-//! Makes the bodies that an instance leaves unfinished end with an error.
+//! Makes the bodies that an instance leaves unfinished end with an error. Responses of WASI 0.2 do
+//! that themselves ([`super::response`]).
 //!
 //! wasmtime-wasi-http reports a normal end when the store of a body's writer is dropped, so half an
 //! upload would look complete. Each body is therefore tracked, and settled just before the store is

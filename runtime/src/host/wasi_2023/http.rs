@@ -1,19 +1,20 @@
 //! The functions of `wasi:http` that differ between its release candidates and 0.2.
 
 use wasmtime::component::{ComponentNamedList, ComponentType, Lift, Lower, Resource};
-use wasmtime::{Result, bail, ensure};
+use wasmtime::{Result, StoreContextMut, bail, ensure};
 use wasmtime_wasi_http::p2::HeaderResult;
 use wasmtime_wasi_http::p2::bindings::http::outgoing_handler;
 use wasmtime_wasi_http::p2::bindings::http::types::{
     ErrorCode, Fields, FutureIncomingResponse, FutureTrailers, HeaderError, HostFields,
-    HostFutureIncomingResponse, HostFutureTrailers, HostOutgoingBody, HostOutgoingRequest,
-    HostOutgoingResponse, HostRequestOptions, HostResponseOutparam, Method, OutgoingBody,
-    OutgoingRequest, OutgoingResponse, RequestOptions, ResponseOutparam, Scheme,
+    HostFutureIncomingResponse, HostFutureTrailers, HostOutgoingRequest, HostOutgoingResponse,
+    HostRequestOptions, HostResponseOutparam, Method, OutgoingRequest, OutgoingResponse,
+    RequestOptions, ResponseOutparam, Scheme,
 };
 use wasmtime_wasi_http::{WasiHttpCtxView, WasiHttpView};
 
 use crate::host::Definitions;
-use crate::host::http::EarlyBody;
+use crate::host::http::response;
+use crate::host::state::State;
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
 
@@ -65,7 +66,7 @@ pub(super) fn november_types(to: &mut Definitions<'_>) -> Result<()> {
     timeout!("connect", connect_timeout, set_connect_timeout);
     timeout!("first-byte", first_byte_timeout, set_first_byte_timeout);
     timeout!("between-bytes", between_bytes_timeout, set_between_bytes_timeout);
-    EarlyBody::define(to, "[method]outgoing-response.body")?;
+    response::define(to, "[method]outgoing-response.body")?;
     function(to, "[method]future-trailers.get", |http, (this,): (Resource<FutureTrailers>,)| {
         trailers(http, this)
     })
@@ -86,18 +87,16 @@ pub(super) fn october_types(to: &mut Definitions<'_>) -> Result<()> {
         ensure!(set.is_ok(), "{status} is not an HTTP status");
         Ok(response)
     })?;
-    EarlyBody::define(to, "[method]outgoing-response.write")?;
+    response::define(to, "[method]outgoing-response.write")?;
     procedure(to, "[static]response-outparam.set", |http, (this, response): Responded| {
         let code = |error| ErrorCode::InternalError(Some(format!("{error:?}")));
         HostResponseOutparam::set(http, this, response.map_err(code))
     })?;
-    procedure(
-        to,
+    to.func_wrap(
         "[static]outgoing-body.finish",
-        |http, (this, trailers): (Resource<OutgoingBody>, Option<Headers>)| {
+        |mut store: StoreContextMut<'_, State>, (this, trailers)| {
             // A body of the wrong length fails for its receiver. This version cannot tell the guest.
-            HostOutgoingBody::finish(http, this, trailers)
-                .or_else(|error| error.downcast().map(drop))
+            response::finish(store.data_mut(), this, trailers).map(drop)
         },
     )?;
     function(to, "[method]future-trailers.get", |http, (this,): (Resource<FutureTrailers>,)| {

@@ -5,6 +5,7 @@
 //! They never wait for another task's job, nor for a thread that is idle.
 
 use std::cell::RefCell;
+use std::task::Waker;
 
 use super::share::{GroupId, Nanos};
 use crate::os::panic::contain;
@@ -12,17 +13,38 @@ use crate::os::panic::contain;
 /// The CPU time after which a batch takes no further job. The last one may run until its next tick.
 const BATCH_MAX: Nanos = 500_000;
 
-type Action = Box<dyn FnOnce()>;
+enum Action {
+    Call(Box<dyn FnOnce()>),
+    Wake(Waker),
+}
+
+impl Action {
+    fn run(self) {
+        match self {
+            Self::Call(call) => call(),
+            Self::Wake(waker) => waker.wake(),
+        }
+    }
+}
 
 thread_local! {
     /// `None` on other threads than the guests'.
     static ACTIONS: RefCell<Option<Vec<Action>>> = const { RefCell::new(None) };
 }
 
-/// Runs `action` when this guest thread's batch ends, or at once on any other thread.
+/// Runs `call` when this guest thread's batch ends, or at once on any other thread.
+pub(crate) fn defer(call: Box<dyn FnOnce()>) {
+    add(Action::Call(call));
+}
+
+/// The same for waking a future.
+pub(crate) fn defer_wake(waker: Waker) {
+    add(Action::Wake(waker));
+}
+
 // Not inlined: a guest's stack moves between threads, so no caller may cache the thread-local's address.
 #[inline(never)]
-pub(crate) fn defer(action: Action) {
+fn add(action: Action) {
     let refused = ACTIONS.with_borrow_mut(|actions| match actions {
         Some(actions) => {
             actions.push(action);
@@ -30,7 +52,7 @@ pub(crate) fn defer(action: Action) {
         }
         None => Some(action),
     });
-    refused.into_iter().for_each(|action| action());
+    refused.into_iter().for_each(Action::run);
 }
 
 /// The batch of one guest thread: while actions wait, its task and the thread's CPU time at its start.
@@ -61,9 +83,12 @@ impl Batch {
 
     pub(super) fn end(&mut self) {
         if self.0.take().is_some() {
-            for action in ACTIONS.replace(Some(Vec::new())).into_iter().flatten() {
-                contain(action);
+            // Meanwhile, further actions run at once.
+            let mut actions = ACTIONS.take().unwrap_or_default();
+            for action in actions.drain(..) {
+                contain(|| action.run());
             }
+            ACTIONS.set(Some(actions));
         }
     }
 }

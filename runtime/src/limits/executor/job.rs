@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::task::{Context, Poll, Wake, Waker, ready};
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -31,7 +32,7 @@ pub(super) struct Job {
     is_aborted: AtomicBool,
     /// The CPU time of its polls, which is zero only before the first.
     pub(super) cpu: AtomicU64,
-    work: Mutex<Option<Box<dyn Work>>>,
+    work: Mutex<Option<BoxFuture<'static, ()>>>,
 }
 
 /// The result of a poll.
@@ -44,22 +45,16 @@ pub(super) enum Polled {
 }
 
 /// A future and the sender of its result.
-trait Work: Send {
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()>;
-}
-
 struct Delivery<F: Future> {
     /// Dropped before the sender, so that the future is gone when the receiver wakes.
     future: Option<Pin<Box<F>>>,
     sender: Option<oneshot::Sender<F::Output>>,
 }
 
-impl<F> Work for Delivery<F>
-where
-    F: Future + Send,
-    F::Output: Send,
-{
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+impl<F: Future> Future for Delivery<F> {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let Some(future) = &mut self.future else { return Poll::Ready(()) };
         let output = ready!(future.as_mut().poll(cx));
         self.future = None;
@@ -135,17 +130,22 @@ where
 {
     let (sender, result) = oneshot::channel();
     let work = Delivery { future: Some(Box::pin(future)), sender: Some(sender) };
+    JobHandle { job: start(pool, account, Box::pin(work)).0, result }
+}
+
+/// The same for a future without a result.
+pub(super) fn start(pool: Arc<Pool>, account: Arc<Account>, work: BoxFuture<'static, ()>) -> Abort {
     let job = Job {
         account,
         pool,
         state: AtomicU8::new(QUEUED),
         is_aborted: AtomicBool::new(false),
         cpu: AtomicU64::new(0),
-        work: Mutex::new(Some(Box::new(work))),
+        work: Mutex::new(Some(work)),
     };
     let job = Arc::new(job);
-    job.pool.clone().push(job.clone());
-    JobHandle { job, result }
+    job.pool.push(job.clone());
+    Abort(job)
 }
 
 impl Job {
@@ -199,7 +199,7 @@ impl Job {
         let Some(mut work) = self.work.try_lock() else { return false };
         let Some(work) = work.as_mut() else { return true };
         let mut cx = Context::from_waker(&waker);
-        contain(|| work.poll(&mut cx)).is_none_or(|poll| poll.is_ready())
+        contain(|| work.as_mut().poll(&mut cx)).is_none_or(|poll| poll.is_ready())
     }
 
     /// Drops the future.

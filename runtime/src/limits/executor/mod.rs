@@ -22,7 +22,7 @@ mod pool;
 mod share;
 mod sleepers;
 
-pub(crate) use deferred::defer;
+pub(crate) use deferred::{defer, defer_wake};
 #[cfg(feature = "wasi-0-3")]
 pub(crate) use job::OwnedJob;
 pub(crate) use job::{Abort, JobHandle};

@@ -6,12 +6,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::{Handle, Runtime};
 
 use super::deferred::Batch;
-use super::job::{self, Job, JobHandle, Polled};
+use super::job::{self, Abort, Job, JobHandle, Polled};
 use super::kernel_usage::{Counters, KernelUsage};
 use super::load::Load;
 use super::share::{GroupId, Nanos, Pick, Share, Shares, Urgency};
@@ -135,6 +136,11 @@ impl Executor {
         F::Output: Send + 'static,
     {
         job::new(self.pool.clone(), account.clone(), future)
+    }
+
+    /// The same for a future whose end nothing awaits.
+    pub(crate) fn start(&self, account: &Arc<Account>, future: BoxFuture<'static, ()>) -> Abort {
+        job::start(self.pool.clone(), account.clone(), future)
     }
 
     /// The tokio runtime behind the guests' threads.

@@ -2,7 +2,6 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -30,30 +29,6 @@ enum Progress {
     Unpolled,
     Sending,
     Ended,
-}
-
-/// Records that a guest failed, unless it is disarmed. Must be dropped before the guest's store, whose
-/// end wakes the request that waits for a response.
-pub(super) struct FailureFlag(Option<Arc<AtomicBool>>);
-
-impl FailureFlag {
-    pub(super) fn new() -> (Self, Arc<AtomicBool>) {
-        let failed = Arc::<AtomicBool>::default();
-        (Self(Some(failed.clone())), failed)
-    }
-
-    /// The guest returned normally.
-    pub(super) fn disarm(mut self) {
-        self.0 = None;
-    }
-}
-
-impl Drop for FailureFlag {
-    fn drop(&mut self) {
-        if let Some(failed) = &self.0 {
-            failed.store(true, Ordering::Release);
-        }
-    }
 }
 
 impl GuestBody {

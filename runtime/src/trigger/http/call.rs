@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use super::body::FailureFlag;
-use super::delivery::{Delivery, Phase};
+use super::delivery::{Delivery, FailureFlag, Phase};
 use super::handler::{BoxedRequest, GuestResult, Lane};
 use super::request_log::RequestName;
 #[cfg(feature = "wasi-0-3")]

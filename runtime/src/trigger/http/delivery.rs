@@ -1,5 +1,7 @@
 //! Cancels a handler whose client has left or stopped reading, so that its slot becomes free.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -23,11 +25,42 @@ pub(super) enum Phase {
     Abandoned,
 }
 
-/// The phase of one response, and how long it has lasted.
+/// What a request's guest and its connection know of each other.
 #[derive(Default)]
-pub(super) struct Delivery(Mutex<(Phase, Duration)>);
+pub(super) struct Delivery {
+    /// The phase of the response, and how long it has lasted.
+    state: Mutex<(Phase, Duration)>,
+    has_failed: AtomicBool,
+}
+
+/// Records that a guest failed, unless it is disarmed. Must be dropped before the guest's store, whose
+/// end wakes the request that waits for a response.
+pub(super) struct FailureFlag(Option<Arc<Delivery>>);
+
+impl FailureFlag {
+    pub(super) fn new(delivery: &Arc<Delivery>) -> Self {
+        Self(Some(delivery.clone()))
+    }
+
+    /// The guest returned normally.
+    pub(super) fn disarm(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for FailureFlag {
+    fn drop(&mut self) {
+        if let Some(delivery) = &self.0 {
+            delivery.has_failed.store(true, Ordering::Release);
+        }
+    }
+}
 
 impl Delivery {
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Acquire)
+    }
+
     pub(super) fn enter(&self, phase: Phase) {
         *self.lock() = (phase, Duration::ZERO);
     }
@@ -62,7 +95,7 @@ impl Delivery {
     }
 
     fn lock(&self) -> MutexGuard<'_, (Phase, Duration)> {
-        self.0.lock()
+        self.state.lock()
     }
 }
 

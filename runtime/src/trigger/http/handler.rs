@@ -22,9 +22,9 @@ use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use wasmtime_wasi_http::WasiBody;
 
-use super::body::{FailureFlag, GuestBody};
+use super::body::GuestBody;
 use super::call::{Admission, Call, Client, Started, WaitingClient};
-use super::delivery::Delivery;
+use super::delivery::{Delivery, FailureFlag};
 use super::headers::{Forwarded, set_forwarded};
 use super::instances::Instances;
 use super::outcomes::Outcomes;
@@ -436,8 +436,8 @@ impl Handler {
         admission: Admission,
     ) -> Option<HttpResponse> {
         let (sender, head) = oneshot::channel();
-        let (flag, failed) = FailureFlag::new();
         let delivery = Arc::<Delivery>::default();
+        let flag = FailureFlag::new(&delivery);
         let lane = admission.lane;
         let sender = Some(sender);
         let client =
@@ -447,7 +447,7 @@ impl Handler {
         let response = match head.await {
             Ok(Ok(response)) => response,
             // A guest that failed has already been logged.
-            Err(_) if failed.load(Ordering::Acquire) => return None,
+            Err(_) if waiting.delivery.as_ref().is_some_and(|it| it.has_failed()) => return None,
             other => {
                 // In WASI 0.3, work can go on after an error as it can after a response.
                 match self.routes.targets()[target].linked.is_concurrent() {
@@ -499,8 +499,7 @@ impl Handler {
                 reason = delivery.overdue() => handler.fail(&name, &reason),
             }
         };
-        let job = self.engines.executor().ok()?.spawn(&self.task.account, guest);
-        Some(Started::Job(job.aborter()))
+        Some(Started::Job(self.engines.executor().ok()?.start(&self.task.account, Box::pin(guest))))
     }
 
     async fn run_guest(
@@ -527,23 +526,13 @@ impl Handler {
         }
         // Rebound after the instance, so that it is dropped first.
         let flag = flag;
-        let early_body = instance.early_body();
-        let served = tokio::select! {
-            biased;
-            served = instance.serve(request, sender, delivery) => served,
-            refusal = early_body.buffer(&self.task.memory) => {
-                let outcome = Outcome::from(refusal);
-                let reason = format!("{outcome}: set the response before writing its body");
-                return self.fail(name, &reason);
-            }
-        };
-        match served {
+        match instance.serve(request, sender, delivery).await {
             Ok(()) => {
                 flag.disarm();
                 self.instances.recycle(index, target, instance);
             }
             Err(Outcome::Exited(0)) => flag.disarm(),
-            Err(outcome) => self.fail(name, &outcome.to_string()),
+            Err(outcome) => self.fail(name, &instance.explain(&outcome)),
         }
     }
 

@@ -22,7 +22,8 @@ use super::p3;
 #[cfg(feature = "wasi-0-3")]
 use super::shared::Usage;
 use super::wagi::Wagi;
-use crate::host::http::{EarlyBody, SettleOnDrop, Trace};
+use crate::host::http::response::{Phase, Writer};
+use crate::host::http::{SettleOnDrop, Trace};
 use crate::host::state::State;
 use crate::host::task::Task;
 use crate::host::wasi_2023;
@@ -202,8 +203,14 @@ impl Instance {
         self.store.data_mut().memory.release();
     }
 
-    pub(super) fn early_body(&self) -> EarlyBody {
-        self.store.data().early_body.clone()
+    /// The reason for the log, if [`Self::serve`] has failed with this outcome.
+    pub(super) fn explain(&self, outcome: &Outcome) -> String {
+        match self.store.data().response.phase() {
+            Phase::Overflowed(refusal) => {
+                format!("{}: set the response before writing its body", Outcome::from(refusal))
+            }
+            _ => outcome.to_string(),
+        }
     }
 
     /// Has the guest handle a request. It may keep running after its response.
@@ -217,8 +224,10 @@ impl Instance {
         // The epoch has advanced while the instance was idle, so it would yield at once.
         self.store.set_epoch_deadline(1);
         self.store.data_mut().client.trace = Trace::of(request.headers());
+        self.store.data().response.enter(Phase::WithoutResponse);
         self.handle(request, sender, delivery).await?;
         self.store.data().client.bodies.release_responses();
+        self.store.data().response.enter(Phase::Returned);
         Ok(())
     }
 
@@ -279,13 +288,13 @@ fn exchange(
     request: Request<WasiBody>,
     sender: oneshot::Sender<GuestResult>,
 ) -> wasmtime::Result<Exchange> {
-    let early_body = state.early_body.clone();
+    let progress = state.response.clone();
     let view = &mut state.http();
     let is_https = super::headers::is_https(request.headers());
     let scheme = if is_https { Scheme::Https } else { Scheme::Http };
     let request = view.new_incoming_request(scheme, request)?;
     let out = view.new_response_outparam_from_callback(move |result| {
-        early_body.stop_buffering();
+        progress.enter(Phase::Responded);
         let result = result.map_err(|code| format!("{code:?}"));
         // The receiver is gone if the client disconnected.
         defer(Box::new(move || drop(sender.send(result))));
@@ -312,5 +321,6 @@ fn holds_request(table: &mut ResourceTable) -> bool {
             || entry.is::<HostResponseOutparam>()
             || entry.is::<HostOutgoingResponse>()
             || entry.is::<HostOutgoingBody>()
+            || entry.is::<Writer>()
     })
 }

@@ -5,7 +5,7 @@ use tokio::sync::Semaphore;
 
 use super::*;
 use crate::host::http::OutgoingBodies;
-use crate::trigger::http::body::FailureFlag;
+use crate::trigger::http::delivery::FailureFlag;
 use crate::trigger::http::delivery::Phase;
 
 const CALM: Observed<u64> =
@@ -27,7 +27,7 @@ impl Rig {
         let client = Client {
             name: RequestName::of(&Request::get(path).body(()).unwrap()),
             delivery: Arc::default(),
-            flag: FailureFlag::new().0,
+            flag: FailureFlag::new(&Arc::default()),
             sender: Some(oneshot::channel().0),
             admission: Admission::new(Lane::Traffic, of_task, None),
         };
