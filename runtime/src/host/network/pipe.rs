@@ -104,6 +104,13 @@ impl PipeReader {
         Backlog(Arc::downgrade(&self.0))
     }
 
+    /// Whether all bytes are read, and no more can come.
+    pub(crate) fn has_ended(&self) -> bool {
+        let state = self.0.lock();
+        let is_closed = state.end == End::Closed || state.reader_gone;
+        is_closed && state.waiting() == 0 && state.overflow.is_empty()
+    }
+
     /// Waits until the stream is readable.
     pub fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut state = self.0.lock();

@@ -208,9 +208,7 @@ impl Call<'_> {
             Object::Port(port) => {
                 (DescriptorType::CharacterDevice, rights::STREAM | port.rights, 0)
             }
-            Object::Socket(_) => {
-                (DescriptorType::Socket, rights::STREAM | rights::READ | rights::WRITE, 0)
-            }
+            Object::Socket(_) => (DescriptorType::Socket, rights::SOCKET, 0),
             Object::File(file) => (file.kind, rights::FILE | file.rights, 0),
             Object::Directory(_) => {
                 (DescriptorType::Directory, rights::DIRECTORY, rights::INHERITED)

@@ -35,9 +35,11 @@ pub(super) mod rights {
     const SET_SIZE: u64 = 1 << 22;
     const SET_TIMES: u64 = 1 << 23;
     const POLL: u64 = 1 << 27;
+    const SHUTDOWN_AND_ACCEPT: u64 = 1 << 28 | 1 << 29;
 
     /// Those of a standard stream and of a file, besides reading and writing.
     pub(crate) const STREAM: u64 = SET_FLAGS | STAT | POLL;
+    pub(crate) const SOCKET: u64 = STREAM | READ | WRITE | SHUTDOWN_AND_ACCEPT;
     pub(crate) const FILE: u64 =
         STREAM | SYNC | SEEK_AND_TELL | ADVISE_AND_ALLOCATE | SET_SIZE | SET_TIMES;
     pub(crate) const DIRECTORY: u64 = PATHS | SYNC | STAT | SET_TIMES;

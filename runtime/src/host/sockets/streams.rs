@@ -83,7 +83,7 @@ impl Pollable for Receiver {
 impl InputStream for Receiver {
     fn read(&mut self, size: usize) -> StreamResult<Bytes> {
         if size == 0 {
-            return Ok(Bytes::new());
+            return (!self.lock().has_ended()).then(Bytes::new).ok_or(StreamError::Closed);
         }
         match self.lock().try_bytes(size.min(READ_MAX)) {
             None => Ok(Bytes::new()),
@@ -368,7 +368,9 @@ mod tests {
         writer.try_write(b"last").unwrap();
         drop(writer);
         assert_eq!(receiver.read(3).unwrap(), "las");
+        assert!(receiver.read(0).unwrap().is_empty());
         assert_eq!(receiver.read(3).unwrap(), "t");
+        assert!(matches!(receiver.read(0), Err(StreamError::Closed)));
         assert!(matches!(receiver.read(3), Err(StreamError::Closed)));
     }
 }
