@@ -45,7 +45,7 @@ cargo xtask TASK
   bench exec       only the time of `skep exec` on a node that has the shell
   bench apps       waiting handlers, SQL, recompilation, request rates and size, with their goals;
                    [--quick] [waiting] [sql] [python] [requests] [sources] [size] [scale]
-  bench peer       requests, first start and guest loops, compared with wasmtime; memory per task
+  bench peer       requests, system calls, first start and guest loops, compared with wasmtime; memory per task
   bench against B  request rates of the release binary or SKEP_BIN, in turns with the binary B
   bench up B       the same for the time from `skep up` to a new Flask app's first response
   bench core       cost of decisions with 10,000 nodes and 1,000,000 tasks

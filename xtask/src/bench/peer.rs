@@ -9,12 +9,15 @@ use anyhow::{Context, Result, bail, ensure};
 use skep_tests::{Daemon, Setup, free_port, guest, http, wait_for};
 
 use super::memory;
-use super::stores::requests_per_second;
+use super::stores::{rate, requests_per_second};
 use crate::command::{self, cargo, found, repository};
-use crate::{guests, release, soak};
+use crate::{guests, install, release, soak};
 
+const PARTS: [&str; 5] = ["requests", "calls", "start", "loops", "memory"];
 const ROUNDS: usize = 5;
 const CONNECTIONS: usize = 32;
+/// The event of `perf`, which only root may count.
+const SYSTEM_CALLS: &str = "raw_syscalls:sys_enter";
 /// Memory is read at these numbers of tasks.
 const TASKS: [usize; 4] = [1000, 2000, 3000, 4000];
 /// Pool settings of `wasmtime serve`; the fastest counts. 256 KiB is Skep's own, 2 MiB covers the
@@ -68,21 +71,22 @@ pub(crate) fn run(parts: &[&str]) -> Result<()> {
     require_wasmtime()?;
     guests::build()?;
     let binary = release::build()?;
-    let parts = if parts.is_empty() { &["requests", "start", "loops", "memory"] } else { parts };
+    let parts = if parts.is_empty() { &PARTS } else { parts };
     println!("medians of {ROUNDS} rounds, with their range, against {}", version()?);
     parts.iter().try_for_each(|part| match *part {
         "requests" => {
             for wasm in [guest("hello-http")?, plain()?, rust_app("axum", "app-axum.wasm")?] {
-                requests(&binary, &wasm, false, "at least 1.3")?;
+                requests(&binary, &wasm, false, "at least 1.4")?;
                 requests(&binary, &wasm, true, "at least 1.1")?;
             }
             // Its JavaScript engine handles one request per instance: reused, the peer fails.
             requests(&binary, &hono()?, false, "at least 1.0")
         }
+        "calls" => system_calls(&binary),
         "start" => first_start(&binary, &hono()?),
         "loops" => LOOPS.iter().try_for_each(|(name, step)| guest_loop(&binary, name, step)),
         "memory" => task_memory(&binary),
-        _ => bail!("unknown part `{part}`: choose from requests, start, loops, memory"),
+        _ => bail!("unknown part `{part}`: choose from {}", PARTS.join(", ")),
     })
 }
 
@@ -114,6 +118,32 @@ pub(super) fn rates(
     let best = rates.into_iter().zip(pools).max_by(|a, b| middle(&a.0).total_cmp(&middle(&b.0)));
     let (peer, pool) = best.context("no peer ran")?;
     daemon.kill().map(|()| (own, peer, *pool))
+}
+
+/// Counts the system calls of all of a server's threads, with reused instances.
+fn system_calls(binary: &Path) -> Result<()> {
+    install::programs(&[("perf", "linux-perf")])?;
+    let (mut daemon, wasm) = (start(binary)?, plain()?);
+    let port = serve(&daemon, &wasm, "--label=skep.instance_reuse=true")?;
+    let peer = Peer::start(&wasm, true, POOLS[0])?;
+    let servers = [(daemon.pid()?, port), (peer.server.id(), peer.port)];
+    let calls = in_turns(servers.len(), ROUNDS, |index| {
+        let (process, port) = servers[index];
+        let mut perf = Command::new("perf");
+        perf.args(["stat", "-x,", "--log-fd=1", "-e", SYSTEM_CALLS, "-p", &process.to_string()]);
+        perf.args(["--", "wrk", "-t1", "-d2s", &format!("-c{CONNECTIONS}")]);
+        let report = command::output(perf.arg(format!("http://127.0.0.1:{port}/large")))?;
+        let number = |marker: &str| {
+            let line = report.lines().find(|line| line.contains(marker));
+            let number = line.and_then(|line| line.trim().split([' ', ',']).next()?.parse().ok());
+            number.with_context(|| format!("no number for `{marker}` in: {report}"))
+        };
+        let (calls, requests): (f64, f64) = (number(SYSTEM_CALLS)?, number(" requests in ")?);
+        rate(&report).map(|_| calls / requests)
+    })?;
+    let (own, peer) = (format!("{:.1}", middle(&calls[0])), middle(&calls[1]));
+    println!("{:32} Skep {own:24} wasmtime {peer:<24.1} (goal: 6)", "system calls for 32 KB");
+    daemon.kill()
 }
 
 fn first_start(binary: &Path, wasm: &Path) -> Result<()> {

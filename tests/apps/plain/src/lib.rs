@@ -1,4 +1,4 @@
-//! Responds with the request's path, and states no length.
+//! Responds with the request's path, or to `/large` with 32 KB, and states no length.
 //!
 //! It reads neither headers nor a body, so its request rate shows a host's fixed cost.
 
@@ -14,7 +14,10 @@ struct Plain;
 impl wasip2::exports::http::incoming_handler::Guest for Plain {
     fn handle(request: IncomingRequest, out: ResponseOutparam) {
         let name = std::env::var("HOSTNAME").unwrap_or_default();
-        let text = format!("{name} {}\n", request.path_with_query().unwrap_or_default());
+        let text = match request.path_with_query().unwrap_or_default().as_str() {
+            "/large" => "x".repeat(32_000),
+            path => format!("{name} {path}\n"),
+        };
         let response = OutgoingResponse::new(Fields::new());
         let body = response.body().expect("the body is taken once");
         ResponseOutparam::set(out, Ok(response));
