@@ -12,6 +12,7 @@ pub(crate) mod against;
 pub(crate) mod apps;
 mod axum;
 mod cluster;
+pub(crate) mod crates;
 mod delta;
 pub(crate) mod edge;
 pub(crate) mod editors;
@@ -63,6 +64,7 @@ pub(crate) fn headlines() -> Result<()> {
     peer::require_wasmtime()?;
     run(Idle::Minute)?;
     apps::run(&[])?;
+    crates::run()?;
     peer::run(&[])?;
     fleet()?;
     mesh::run()

@@ -40,11 +40,12 @@ cargo xtask TASK
   release          a release in target/publish: --url URL [--key KEY] [--flat] [--packages DIR]
                    [--wheels recent,NAME==VERSION...] [WHICH...]
   manual           the manual as a site, in target/manual
-  bench            one node's memory, times and size, then `bench apps`, `peer`, `fleet` and `mesh`
+  bench            one node's memory, times and size, then `bench apps`, `crates`, `peer`, `fleet` and `mesh`
   bench --quick    only the first of these, without idling for a minute
   bench exec       only the time of `skep exec` on a node that has the shell
   bench apps       waiting handlers, SQL, recompilation, request rates and size, with their goals;
-                   [--quick] [waiting] [sql] [python] [requests] [sources] [size] [scale]
+                   [--quick] [waiting] [sql] [python] [requests] [sources] [axum] [go] [size] [scale]
+  bench crates     the bytes of each crate in the binary
   bench peer       requests, system calls, first start and guest loops, compared with wasmtime; memory per task
   bench against B  request rates of the release binary or SKEP_BIN, in turns with the binary B
   bench up B       the same for the time from `skep up` to a new Flask app's first response
@@ -174,6 +175,7 @@ fn benchmark(args: &[&str]) -> Option<anyhow::Result<()>> {
         [] => bench::headlines(),
         ["exec"] => bench::exec(),
         ["core"] => bench::core(),
+        ["crates"] => bench::crates::run(),
         ["sandbox"] => bench::sandbox(),
         ["routes"] => bench::routes::run("4"),
         ["routes", "--seconds", seconds] => bench::routes::run(seconds),

@@ -1,6 +1,6 @@
 //! The release binary.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -14,8 +14,24 @@ pub(crate) fn build() -> Result<PathBuf> {
         return Ok(binary);
     }
     println!("building the release binary (about 45 minutes on two cores the first time)");
-    run(cargo().args(["build", "--quiet", "--release", "-p", "skep-cli"]))?;
-    Ok(target_dir()?.join("release/skep"))
+    let binary = target_dir()?.join("release/skep");
+    let map = format!("-Clink-arg=-Wl,-Map={}", link_map(&binary).display());
+    run(cargo().args([
+        "rustc",
+        "--quiet",
+        "--release",
+        "-p",
+        "skep-cli",
+        "--bin=skep",
+        "--",
+        &map,
+    ]))?;
+    Ok(binary)
+}
+
+/// Where the linker lists the contents of a binary.
+pub(crate) fn link_map(binary: &Path) -> PathBuf {
+    binary.with_extension("map")
 }
 
 /// The existing binary that `SKEP_BIN` names.
