@@ -6,12 +6,13 @@ so a build waits only for what it needs. A release ships some of them, in `work/
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import hashlib
 import inspect
 import os
 import shutil
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from tools import install, pinned, progress
@@ -42,13 +43,7 @@ class Entry:
             return SHARE / self.name
         path = self.directory / self.name
         if not path.is_dir():
-            self.directory.mkdir(parents=True, exist_ok=True)
-            with open(f"{path}.lock", "a") as lock:
-                try:
-                    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                except BlockingIOError:
-                    progress(f"Waiting for another build of {self.name.rpartition('-')[0]}")
-                    fcntl.flock(lock, fcntl.LOCK_EX)
+            with locked(path, self.name.rpartition("-")[0]):
                 if not path.is_dir():
                     self.create(path)
         return path
@@ -68,6 +63,18 @@ class Entry:
             SHARE.mkdir(exist_ok=True)
             os.sync()
             draft.rename(SHARE / self.name)
+
+
+@contextlib.contextmanager
+def locked(path: Path, subject: str) -> Iterator[None]:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with open(f"{path}.lock", "a") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            progress(f"Waiting for another build of {subject}")
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
 
 
 def download(name: str, *requirements: str, python: str = "") -> Entry:

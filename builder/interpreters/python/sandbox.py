@@ -11,11 +11,13 @@ import resource
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 from cache import HOME, Entry, download
+from compilers.c import jobs
 from tools import WASMTIME
 
 # Far beyond the largest site's static files, for settings that retry a connection for ever.
@@ -30,22 +32,28 @@ RUNTIME = download("wasmtime", WASMTIME)
 
 def run(component: Path, script: str, directories: Mapping[str, Path], variables: Mapping[str, str]) -> str:
     """Returns the output. The script reports success in a file. Of the `directories`, /deps is read-only."""
+    return run_each(component, script, [directories], variables)
+
+
+def run_each(component: Path, script: str, runs: Sequence[Mapping[str, Path]], variables: Mapping[str, str]) -> str:
+    """The same in a new instance for each set of directories, on all cores. They share the cost of loading the component."""
     temporary = Path("drafts/tmp")
     temporary.mkdir(exist_ok=True)
-    mounts = {"/steps": Path("steps"), "/tmp": temporary, **directories}
+    mounts = [{"/steps": Path("steps"), "/tmp": temporary, **directories} for directories in runs]
     request = {
         "component": str(component),
         "script": f"/steps/{script}",
-        "mounts": {name: str(path) for name, path in mounts.items()},
+        "runs": [{name: str(path) for name, path in it.items()} for it in mounts],
         # With a fixed seed, the same project gives the same image.
         "variables": {"PYTHONHASHSEED": "0", **variables},
     }
     environment = {**os.environ, "PYTHONPATH": str(RUNTIME.get())}
-    options: dict[str, Any] = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "timeout": SECONDS_MAX}
+    seconds = SECONDS_MAX * len(runs)
+    options: dict[str, Any] = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "timeout": seconds}
     try:
         done = subprocess.run([sys.executable, __file__], input=json.dumps(request).encode(), env=environment, **options)
     except subprocess.TimeoutExpired:
-        return f"it did not finish within {SECONDS_MAX} seconds"
+        return f"it did not finish within {seconds} seconds"
     return str(done.stdout.decode(errors="replace"))
 
 
@@ -124,30 +132,43 @@ def wait_for(function: Callable[..., Any], *arguments: Any) -> None:
         sys.exit(f"the interpreter stopped: {str(WasmtimeError._from_ptr(error)).strip().splitlines()[-1].strip()}")
 
 
+def run_instance(request: dict[str, Any], mounts: dict[str, str], engine: Any, component: Any, linker: Any) -> None:
+    """Other threads run while wasmtime does, because ctypes releases the interpreter's lock."""
+    from wasmtime import Store, WasiConfig, _ffi
+    from wasmtime.component import Instance
+
+    wasi = WasiConfig()
+    wasi.argv, wasi.env = ["skep", "python", request["script"]], list(request["variables"].items())
+    wasi.inherit_stdout()
+    wasi.inherit_stderr()
+    for name, path in mounts.items():
+        wasi.preopen_dir(path, name, name != "/deps")
+    with Store(engine) as store:
+        store.set_wasi(wasi)
+        raw, result = _ffi.wasmtime_component_instance_t(), _ffi.wasmtime_component_val_t()
+        context, instantiate = store._context(), _ffi.wasmtime_component_linker_instantiate_async
+        wait_for(instantiate, linker.ptr(), context, component.ptr(), ctypes.byref(raw))
+        index = component.get_export_index("run", component.get_export_index("wasi:cli/run@0.3.0"))
+        function = Instance._from_raw(raw).get_func(store, index)
+        call = _ffi.wasmtime_component_func_call_async
+        wait_for(call, ctypes.byref(function._func), context, None, 0, ctypes.byref(result), 1)
+
+
 def main(request: dict[str, Any]) -> None:
-    from wasmtime import Store, WasiConfig, WasmtimeError, _ffi
-    from wasmtime.component import Instance, Linker
+    from wasmtime import WasmtimeError
+    from wasmtime.component import Linker
 
     try:
         engine, component = load(Path(request["component"]), WINCH)
     except WasmtimeError:  # Winch lacks some processors and instructions.
         engine, component = load(Path(request["component"]), CRANELIFT)
-    wasi, store, linker = WasiConfig(), Store(engine), Linker(engine)
-    wasi.argv, wasi.env = ["skep", "python", request["script"]], list(request["variables"].items())
-    wasi.inherit_stdout()
-    wasi.inherit_stderr()
-    for name, path in request["mounts"].items():
-        wasi.preopen_dir(path, name, name != "/deps")
-    store.set_wasi(wasi)
+    linker = Linker(engine)
     linker.add_wasip2()
     define_traps(linker, engine, component)
-    raw, result = _ffi.wasmtime_component_instance_t(), _ffi.wasmtime_component_val_t()
-    context = store._context()
-    wait_for(_ffi.wasmtime_component_linker_instantiate_async, linker.ptr(), context, component.ptr(), ctypes.byref(raw))
-    index = component.get_export_index("run", component.get_export_index("wasi:cli/run@0.3.0"))
-    function = Instance._from_raw(raw).get_func(store, index)
-    call = _ffi.wasmtime_component_func_call_async
-    wait_for(call, ctypes.byref(function._func), context, None, 0, ctypes.byref(result), 1)
+    with ThreadPoolExecutor(jobs()) as pool:
+        runs = [pool.submit(run_instance, request, mounts, engine, component, linker) for mounts in request["runs"]]
+    for finished in runs:
+        finished.result()
 
 
 if __name__ == "__main__":

@@ -1,11 +1,13 @@
-//! The scripts that install a Python project's dependencies. These tests need no node.
+//! The scripts that install a Python project's dependencies. Most of these tests need no node.
 
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use skep_tests::repository;
+use skep_tests::{Daemon, repository};
+
+use crate::source_apps::add_interpreter;
 
 /// Runs a script of `tests/apps/python-build`, with the downloads that the other tests share.
 fn check(script: &str, arguments: &[&str]) -> Result<()> {
@@ -56,4 +58,10 @@ fn a_plan_names_native_packages_and_a_pin_that_runs_is_replaced_only_on_request(
 #[test]
 fn a_releases_wheel_replaces_a_compilation_only_if_it_arrives_intact() -> Result<()> {
     check("check_wheels.py", &[])
+}
+
+#[test]
+fn projects_share_bytecode_and_a_damaged_cache_changes_no_image() -> Result<()> {
+    add_interpreter(&Daemon::start_swarm()?, "Python")?;
+    check("check_bytecode.py", &[])
 }

@@ -20,5 +20,5 @@ for name, source in marshal.loads(Path("sources").read_bytes()).items():
         continue
     index[name] = len(code), len(archive)
     archive += code
-Path("code").write_bytes(archive)
-Path("index.json").write_text(json.dumps(index))
+Path("draft").write_bytes(json.dumps(index).encode() + b"\n" + archive)
+Path("draft").rename("result")
