@@ -5,6 +5,7 @@ import contextvars
 import copy
 import imghdr
 import pathlib
+import pickle
 import queue
 import tempfile
 import unittest
@@ -76,6 +77,8 @@ def check_stand_ins():
     process, held = psutil.Process(), b"a" * (20 << 20)
     assert len(held) < process.memory_info().rss < psutil.virtual_memory().total
     assert sum(process.cpu_times()) > 0 and process.cpu_percent() == 0 and not process.children()
+    assert pickle.loads(pickle.dumps(memory := psutil.virtual_memory())) == memory
+    assert hasattr(psutil, "boot_time") and not hasattr(psutil, "win_service_iter") and not hasattr(psutil, "usage")
     with raises(psutil.NoSuchProcess):
         psutil.Process(2**30)
     with raises(NotImplementedError):

@@ -157,6 +157,17 @@ def import_with_fallback():
         return unused_imports()
 
 
+def foreign_names():
+    """Those of Windows, and the helpers of Skep's stand-ins."""
+    import ctypes.util
+    import fcntl
+    import termios
+
+    wanted = [(ctypes, "CDLL windll WinDLL"), (ctypes.util, "find_library find_msvcrt"), (fcntl, "flock os")]
+    wanted += [(termios, "B9600 sys"), (resource, "getrusage usage"), (lzma, "FORMAT_XZ struct"), (mmap, "PAGESIZE time")]
+    return [name for module, names in wanted for name in names.split() if hasattr(module, name)]
+
+
 def own_signals():
     seen = []
     before = signal.signal(signal.SIGUSR1, lambda number, frame: seen.append(int(number)))
@@ -210,6 +221,8 @@ PROBES = {
     "devices": devices,
     "importing every module": every_module,
     "imports without a use": unused_imports,
+    "names that Linux lacks": foreign_names,
+    "a submodule that Linux lacks": lambda: importlib.import_module("ctypes.win32").__name__,
     "import": import_with_fallback,
     "ctypes": lambda: importlib.import_module("ctypes").c_int(1).value,
     "curses": lambda: importlib.import_module("curses.ascii").isalpha("a"),

@@ -12,6 +12,7 @@ fn the_original_bus_packages_give_the_transcripts_results() -> Result<()> {
     let script = "cp -R \"$APPS/buses\" buses; cd buses; mkdir files
          sed -i 's/RPi.GPIO.*/rpi-lgpio==0.6/' requirements.txt
          python3 -m venv venv; venv/bin/pip install -r requirements.txt >&2
+         venv/bin/python \"$APPS/originals/names/original.py\" lgpio smbus spidev >&2
          cc -Wall -Werror -shared -fPIC -o devices.so devices.c
          LD_PRELOAD=\"$PWD/devices.so\" venv/bin/python probes.py files";
     assert_eq!(shell(&Daemon::start()?, script)?, "ok\n");

@@ -23,6 +23,11 @@ pub(super) fn python() -> Result<PathBuf> {
     install("python", &[PYTHON, "pip"])
 }
 
+/// The same with the packages that have a stand-in, in the versions of `tests/apps/originals/names`.
+pub(super) fn python_with_replaced_packages() -> Result<PathBuf> {
+    install("replaced", &[PYTHON, "mysqlclient=2.2.8", "psutil=7.2.2"])
+}
+
 fn install(name: &str, packages: &[&str]) -> Result<PathBuf> {
     let directory = once_per_run(&format!("original-{name}"), |directory| {
         let mut create = Command::new("micromamba");

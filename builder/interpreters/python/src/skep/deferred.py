@@ -13,6 +13,8 @@ import types
 from collections.abc import Iterable
 from typing import Any, NoReturn
 
+from . import names
+
 PACKAGES = ("Crypto", "Cryptodome")
 USES = """add and bool call float floordiv format ge getitem gt index instancecheck iter le len lt mod or radd rand
     rfloordiv rmod ror rsub setattr str sub subclasscheck"""
@@ -52,6 +54,8 @@ def member(parent: Any, name: str) -> Missing:
         refuse(Missing(parent))
     if name.startswith("_"):
         raise AttributeError(f"{parent}.{name} is not supported on Skep")
+    if not names.may_have(parent, name):
+        raise AttributeError(f"module {parent!r} has no attribute {name!r}")
     return Missing(f"{parent}.{name}")
 
 
@@ -73,6 +77,8 @@ def find_and_load(name: str, import_: Any) -> Any:
     is_absent = top in standard and top not in sys.modules and not importlib.machinery.PathFinder.find_spec(top)
     if not is_absent and (top == name or name not in standard or name in sys.modules):
         return native_load(name, import_)
+    if not names.may_have(*name.rpartition(".")[::2]):
+        raise ModuleNotFoundError(f"No module named {name!r}", name=name)
     if expects_error(sys._getframe(1)):
         refuse(Missing(name))
     return module_for(name)
@@ -119,8 +125,8 @@ def has_handler(frame: types.FrameType) -> bool:
     return False
 
 
-def install(names: Iterable[str]) -> None:
-    standard.update(names)
+def install(modules: Iterable[str]) -> None:
+    standard.update(modules)
     for parent in {name.rpartition(".")[0] for name in standard} - {""}:
         vars(sys.modules[parent]).setdefault("__getattr__", functools.partial(submodule, parent))
     # Tracebacks and warnings leave out the frames of that file.

@@ -11,13 +11,12 @@ import os
 import re
 import signal
 import subprocess
-import sys
 from collections.abc import Callable
 from typing import Any, NoReturn
 
 from skep_wit.imports.wasi_cli_exit_0_3_0 import exit_with_code
 
-from . import process_locks
+from . import names, process_locks
 
 # A task has one user and one group, which own all its files.
 OWNER = 0
@@ -94,7 +93,6 @@ def install() -> None:
     # As for a container's first process, the parent is outside.
     vars(os).update(kill=kill, getppid=lambda: 0, register_at_fork=register_at_fork)
     vars(os).update(getlogin=without_terminal, get_terminal_size=without_terminal)
-    sys.modules["multiprocessing.synchronize"] = process_locks
-    setattr(multiprocessing, "synchronize", process_locks)
+    setattr(multiprocessing, "synchronize", names.publish("multiprocessing.synchronize", process_locks))
     vars(_locale).update(setlocale=setlocale)
     vars(locale).update(_setlocale=setlocale)

@@ -10,6 +10,7 @@ from typing import Any, NoReturn
 
 from skep_wit.imports import skep_tls_client_0_1_0 as host
 
+from . import names
 from .tls_session import (  # noqa: F401 (`ssl` imports these names)
     ROOTS_ONLY, MemoryBIO, Session, SSLCertVerificationError, SSLEOFError, SSLError, SSLSyscallError, SSLWantReadError,
     SSLWantWriteError, SSLZeroReturnError, start, unsupported,
@@ -56,7 +57,7 @@ class SSLSession:
 
 def install() -> None:
     """Runs before the standard library is preloaded. Only asyncio and `http.client` have looked for `ssl` by then."""
-    sys.modules["_ssl"] = sys.modules[__name__]
+    names.publish("_ssl", sys.modules[__name__])
     ssl = importlib.import_module("ssl")
     vars(ssl)["CHANNEL_BINDING_TYPES"].clear()
     importlib.reload(importlib.import_module("asyncio.sslproto"))

@@ -3,6 +3,7 @@
 import builtins
 import contextlib
 import errno
+import fcntl
 import functools
 import io
 import os
@@ -13,7 +14,6 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from .. import deferred, descriptors, waits
-from ..posix import fcntl
 from ..scheduler import Builtin
 from . import EREMOTEIO, call, counters, granted, host, i2c, structures, unsupported
 

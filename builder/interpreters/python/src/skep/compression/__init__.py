@@ -1,10 +1,10 @@
 """The modules `_bz2` and `_lzma`, on recipes/compression. The packages that the build downloads lack CPython's C files."""
 
-import sys
-
+from .. import names
 from . import bz2, lzma
 
 
 def install() -> None:
     """Runs before `shutil` is imported, which looks for both."""
-    sys.modules.update(_bz2=bz2, _lzma=lzma)
+    names.publish("_bz2", bz2)
+    names.publish("_lzma", lzma)

@@ -12,6 +12,7 @@ import sys
 from collections.abc import Callable
 from typing import Any, NoReturn, TypeVar
 
+from skep import names
 from skep.buses import U32_MAX, call, describe, granted, host, lines, spi, unsupported
 
 OKAY = OFF = LOW = CLEAR = 0
@@ -249,3 +250,6 @@ def spi_read(handle: int, count: int) -> list[Any]:
 
 def spi_write(handle: int, data: Any) -> int:
     return spi_xfer(handle, data)[0]
+
+
+names.publish(__name__, older=("SET_BIAS_PULL_UP", "SET_BIAS_PULL_DOWN", "SET_BIAS_DISABLE"))

@@ -12,6 +12,8 @@ from pymysql import *  # noqa: F403
 from pymysql import connections, converters, cursors, err
 from pymysql.constants import CLIENT, COMMAND, CR, ER, FIELD_TYPE, FLAG, SERVER_STATUS  # noqa: F401
 
+from skep import names
+
 # Django refuses the number that the project's own, older PyMySQL may state.
 version_info, __version__ = (2, 2, 8, "final", 0), "2.2.8"
 paramstyle, _exceptions = "format", err
@@ -85,3 +87,4 @@ Connect = connect = Connection
 sys.modules.update({__name__ + name[7:]: it for name, it in list(sys.modules.items()) if name.startswith("pymysql.")})
 sys.modules[f"{__name__}._exceptions"] = err
 constants, times = pymysql.constants, pymysql.times
+names.publish(__name__, older=("escape_string",))

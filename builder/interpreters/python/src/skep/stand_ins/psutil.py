@@ -11,7 +11,7 @@ from collections import namedtuple
 from os import getloadavg  # noqa: F401
 from typing import Any, NoReturn
 
-from skep import deferred, usage
+from skep import deferred, names, usage
 
 # The package's own exceptions and constants.
 _common = importlib.import_module("psutil._common")
@@ -20,10 +20,12 @@ __version__ = importlib.metadata.version("psutil")
 version_info = tuple(int(part) for part in __version__.split(".") if part.isdigit())
 __getattr__ = functools.partial(deferred.member, "psutil")
 
-pcputimes = namedtuple("pcputimes", "user system children_user children_system")
-pmem = namedtuple("pmem", "rss vms")
-sdiskusage = namedtuple("sdiskusage", "total used free percent")
-svmem = namedtuple("svmem", "total available percent used free")
+# `pickle` must find these types, and they are not public.
+pcputimes = namedtuple("pcputimes", "user system children_user children_system", module="psutil._common")
+pmem = namedtuple("pmem", "rss vms", module="psutil._common")
+sdiskusage = namedtuple("sdiskusage", "total used free percent", module="psutil._common")
+svmem = namedtuple("svmem", "total available percent used free", module="psutil._common")
+vars(_common).update({kind.__name__: kind for kind in (pcputimes, pmem, sdiskusage, svmem)})
 
 
 class Process:
@@ -99,3 +101,6 @@ def virtual_memory() -> svmem:
     figures = usage.read("psutil")
     total, free = figures["limit_bytes"], figures["free_bytes"]
     return svmem(total, free, round(100 * (total - free) / total, 1), total - free, free)
+
+
+names.publish(__name__)

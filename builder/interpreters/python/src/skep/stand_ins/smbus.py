@@ -4,9 +4,8 @@ import errno
 import operator
 from typing import Any
 
+from skep import names
 from skep.buses import i2c
-
-__all__ = ["SMBus"]
 
 
 class SMBus:
@@ -87,3 +86,6 @@ def _block(values: Any) -> bytes:
     if len(values) > i2c.BLOCK_BYTES_MAX:
         raise OverflowError(f"a block has at most {i2c.BLOCK_BYTES_MAX} bytes, got {len(values)}")
     return bytes(operator.index(value) & 0xFF for value in values)
+
+
+names.publish(__name__)

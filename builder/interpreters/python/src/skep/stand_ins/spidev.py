@@ -7,9 +7,9 @@ import os
 from collections.abc import Buffer, Iterable
 from typing import Any, NoReturn, Self
 
+from skep import names
 from skep.buses import U32_MAX, spi, unsupported
 
-__all__ = ["SpiDev"]
 __version__ = importlib.metadata.version("spidev")
 # The size of the kernel's buffer, by default.
 _BLOCK_BYTES_MAX = 4096
@@ -105,3 +105,6 @@ def _block(values: Iterable[int]) -> bytes:
     if len(data := _bytes(values)) > _BLOCK_BYTES_MAX:
         raise OverflowError(f"an SPI transfer has at most {_BLOCK_BYTES_MAX} bytes, got {len(data)}; use xfer3 or writebytes2")
     return data
+
+
+names.publish(__name__)
