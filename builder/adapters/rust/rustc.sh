@@ -1,6 +1,8 @@
 #!/bin/sh
 # Cargo's RUSTC_WRAPPER. For WASI, it compiles the edited copy of a crate, and declares the imports that the edits use.
 here=${0%/*}
+# Cargo silences the warnings of a registry's crates, but not those of a path override.
+case ${CARGO_MANIFEST_DIR:-} in "$here"/*) set -- "$@" --cap-lints allow ;; esac
 case " $* " in
 *" -vV ")
   # Cargo builds again when this text changes, and it knows nothing else of the edits.

@@ -14,3 +14,9 @@ int skep_start_sqlite(const char *unused) {
   skep_guard_databases();
   return skep_register_vfs(unused);
 }
+
+/* WASI has no shared libraries, but sqlx refers to this function. */
+int sqlite3_load_extension(sqlite3 *database, const char *file, const char *entry, char **error) {
+  if (error) *error = sqlite3_mprintf("cannot load %s: a task has no extensions of SQLite", file);
+  return SQLITE_ERROR;
+}

@@ -2,11 +2,14 @@
 //!
 //! As with OpenSSL, a write that would block must be repeated with the same bytes.
 
+mod host;
+
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io::{self, ErrorKind, Read, Write};
-use std::iter::FromIterator;
 use std::{error, fmt};
+
+use host::tls::{self, NameCheck, Settings, State, Verification, Version};
 
 use crate::{Protocol, TlsAcceptorBuilder, TlsConnectorBuilder};
 
@@ -16,102 +19,12 @@ const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const END: &str = "-----END CERTIFICATE-----";
 const BASE64: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
-/// The interface's types, as the component model lays them out in memory.
-mod host {
-    /// An address and a length.
-    pub type List = [usize; 2];
-    /// A `result`: whether it has failed, then its value or a [`Failure`].
-    pub type Outcome = [usize; 5];
-
-    pub const HANDSHAKING: u8 = 0;
-    pub const CLOSED: u8 = 2;
-    pub const COMMON_NAME: u8 = 2;
-
-    #[derive(Default)]
-    #[repr(C)]
-    pub struct Optional<T>(pub bool, pub T);
-
-    #[derive(Default)]
-    #[repr(C)]
-    pub struct Settings {
-        pub server_name: Optional<List>,
-        pub node_authorities: bool,
-        pub authorities: Optional<List>,
-        pub accepts_distrust: bool,
-        pub name_check: u8,
-        pub identity: Optional<[List; 2]>,
-        pub protocols: List,
-        /// Whether the minimum and the maximum are TLS 1.3.
-        pub versions: [bool; 2],
-        pub ciphers: Optional<List>,
-    }
-
-    #[derive(Default)]
-    #[repr(C)]
-    pub struct Failure {
-        pub kind: u8,
-        pub message: List,
-        pub alert: Optional<u8>,
-    }
-
-    #[derive(Default)]
-    #[repr(C)]
-    pub struct Progress {
-        pub plaintext: List,
-        pub reply: List,
-        pub state: u8,
-        pub failure: Optional<Failure>,
-    }
-
-    #[derive(Default)]
-    #[repr(C)]
-    pub struct Details {
-        pub version: u8,
-        pub cipher_names: [List; 2],
-        pub protocol: Optional<List>,
-        pub certificates: List,
-        pub distrust: Optional<Failure>,
-    }
-
-    #[link(wasm_import_module = "skep:tls/client@0.1.0")]
-    extern "C" {
-        #[link_name = "[static]session.start"]
-        pub fn start(settings: &Settings, result: &mut Outcome);
-        #[link_name = "[method]session.receive"]
-        pub fn receive(session: usize, bytes: *const u8, length: usize, result: &mut Progress);
-        #[link_name = "[method]session.send"]
-        pub fn send(session: usize, bytes: *const u8, length: usize, result: &mut Outcome);
-        #[link_name = "[method]session.close"]
-        pub fn close(session: usize, result: &mut List);
-        #[link_name = "[method]session.details"]
-        pub fn details(session: usize, result: &mut Optional<Details>);
-        #[link_name = "[resource-drop]session"]
-        pub fn release(session: usize);
-    }
-}
-
-fn lend<T>(items: &[T]) -> host::List {
-    [items.as_ptr() as usize, items.len()]
-}
-
-fn own<T>([address, length]: host::List) -> Vec<T> {
-    if length == 0 {
-        return Vec::new();
-    }
-    // SAFETY: the host has filled exactly this much memory from the program's allocator.
-    unsafe { Vec::from_raw_parts(address as *mut T, length, length) }
-}
-
-fn value_of([has_failed, first, second, third, _]: host::Outcome) -> Result<host::List, Error> {
-    if has_failed == 0 { Ok([first, second]) } else { Err(Error::of_host([second, third])) }
-}
-
 #[derive(Clone, Debug)]
 pub struct Error(String);
 
 impl Error {
-    fn of_host(message: host::List) -> Self {
-        Self(String::from_utf8_lossy(&own(message)).into_owned())
+    fn of_host(failure: tls::Failure) -> Self {
+        Self(failure.message)
     }
 
     fn new<T>(text: &str) -> Result<T, Self> {
@@ -127,9 +40,8 @@ impl fmt::Display for Error {
 
 impl error::Error for Error {}
 
-/// A chain and its key, in PEM format.
 #[derive(Clone)]
-pub struct Identity([Vec<u8>; 2]);
+pub struct Identity(tls::Identity);
 
 impl Identity {
     pub fn from_pkcs12(_: &[u8], _: &str) -> Result<Self, Error> {
@@ -137,7 +49,8 @@ impl Identity {
     }
 
     pub fn from_pkcs8(chain: &[u8], key: &[u8]) -> Result<Self, Error> {
-        Certificate::from_pem(chain).map(|_| Self([chain.to_vec(), key.to_vec()]))
+        Certificate::from_pem(chain)?;
+        Ok(Self(tls::Identity { chain: chain.to_vec(), key: key.to_vec() }))
     }
 }
 
@@ -193,13 +106,7 @@ impl Certificate {
 
 #[derive(Clone)]
 pub struct TlsConnector {
-    node_authorities: bool,
-    authorities: Vec<u8>,
-    identity: Option<Identity>,
-    protocols: Vec<Vec<u8>>,
-    versions: [bool; 2],
-    accepts_distrust: bool,
-    checks_name: bool,
+    settings: Settings,
     use_sni: bool,
 }
 
@@ -225,41 +132,34 @@ impl TlsConnector {
         let mut protocols = Vec::new();
         #[cfg(feature = "alpn")]
         protocols.extend(builder.alpn.iter().map(|it| it.as_bytes().to_vec()));
-        Ok(Self {
+        let version = |is_1_3| if is_1_3 { Version::Tls13 } else { Version::Tls12 };
+        let (verification, name_check) =
+            match (builder.accept_invalid_certs, builder.accept_invalid_hostnames) {
+                (true, _) => (Verification::Reported, NameCheck::Off),
+                (false, true) => (Verification::Required, NameCheck::Off),
+                (false, false) => (Verification::Required, NameCheck::CommonName),
+            };
+        let settings = Settings {
+            server_name: None,
             node_authorities: file.is_none() && !builder.disable_built_in_roots,
-            authorities,
-            identity: builder.identity.as_ref().map(|it| it.0.clone()),
+            authorities: Some(authorities).filter(|it| !it.is_empty()),
+            verification,
+            name_check,
+            identity: builder.identity.as_ref().map(|it| it.0.0.clone()),
             protocols,
-            versions: [minimum.is_some_and(|it| it.is_gt()), maximum.map_or(true, |it| it.is_gt())],
-            accepts_distrust: builder.accept_invalid_certs,
-            checks_name: !builder.accept_invalid_certs && !builder.accept_invalid_hostnames,
-            use_sni: builder.use_sni,
-        })
+            minimum_version: version(minimum.is_some_and(|it| it.is_gt())),
+            maximum_version: version(maximum.map_or(true, |it| it.is_gt())),
+            ciphers: None,
+        };
+        Ok(Self { settings, use_sni: builder.use_sni })
     }
 
     pub fn connect<S: Read + Write>(&self, name: &str, stream: S) -> Handshake<S> {
-        let protocols = Vec::from_iter(self.protocols.iter().map(|it| lend(it)));
-        let identity = self.identity.as_ref().map(|it| [lend(&it.0[0]), lend(&it.0[1])]);
-        let has_name = self.checks_name || (self.use_sni && !name.is_empty());
-        let settings = host::Settings {
-            server_name: host::Optional(has_name, lend(name.as_bytes())),
-            node_authorities: self.node_authorities,
-            authorities: host::Optional(!self.authorities.is_empty(), lend(&self.authorities)),
-            accepts_distrust: self.accepts_distrust,
-            name_check: if self.checks_name { host::COMMON_NAME } else { 0 },
-            identity: host::Optional(identity.is_some(), identity.unwrap_or_default()),
-            protocols: lend(&protocols),
-            versions: self.versions,
-            ..Default::default()
-        };
-        let mut outcome = Default::default();
-        // SAFETY: the signature is that of the interface, and the lent lists outlive the call.
-        unsafe { host::start(&settings, &mut outcome) };
-        let [handle, _] = value_of(outcome).map_err(HandshakeError::Failure)?;
-        let mut session = Session::default();
-        session.handle = handle;
-        session.receive(&[]);
-        MidHandshakeTlsStream(TlsStream { stream, session }).handshake()
+        let has_name = self.settings.name_check != NameCheck::Off || (self.use_sni && !name.is_empty());
+        let settings = Settings { server_name: has_name.then(|| name.to_owned()), ..self.settings.clone() };
+        let host = tls::Session::start(&settings)
+            .map_err(|failure| HandshakeError::Failure(Error::of_host(failure)))?;
+        MidHandshakeTlsStream(TlsStream { stream, session: Session::open(host) }).handshake()
     }
 }
 
@@ -278,10 +178,9 @@ impl TlsAcceptor {
     }
 }
 
-#[derive(Default)]
 struct Session {
-    handle: usize,
-    state: u8,
+    host: tls::Session,
+    state: State,
     failure: Option<Error>,
     plaintext: VecDeque<u8>,
     /// Ciphertext that the connection has not taken yet.
@@ -291,33 +190,27 @@ struct Session {
     is_shut_down: bool,
 }
 
-impl Drop for Session {
-    fn drop(&mut self) {
-        // SAFETY: the signature is that of the interface, and only this value has the handle.
-        unsafe { host::release(self.handle) }
-    }
-}
-
 impl Session {
-    fn receive(&mut self, bytes: &[u8]) {
-        let mut progress = host::Progress::default();
-        // SAFETY: the host only reads `bytes`, and fills `progress`.
-        unsafe { host::receive(self.handle, bytes.as_ptr(), bytes.len(), &mut progress) };
-        self.plaintext.extend(own::<u8>(progress.plaintext));
-        self.unsent.extend(own::<u8>(progress.reply));
-        self.state = progress.state;
-        self.failure = progress.failure.0.then(|| Error::of_host(progress.failure.1.message));
+    fn open(host: tls::Session) -> Self {
+        let mut session = Self {
+            host,
+            state: State::Handshaking,
+            failure: None,
+            plaintext: VecDeque::new(),
+            unsent: Vec::new(),
+            writing: 0,
+            is_shut_down: false,
+        };
+        session.receive(&[]);
+        session
     }
 
-    /// The protocol that ALPN chose, and the server's chain.
-    fn details(&self) -> (Option<Vec<u8>>, Vec<Certificate>) {
-        let mut result = Default::default();
-        // SAFETY: `result` has the layout of the interface's result.
-        unsafe { host::details(self.handle, &mut result) };
-        let host::Details { cipher_names, protocol, certificates, distrust, .. } = result.1;
-        drop((cipher_names.map(own::<u8>), own::<u8>(distrust.1.message)));
-        let chain = own(certificates).into_iter().map(|der| Certificate(own(der))).collect();
-        (protocol.0.then(|| own(protocol.1)), chain)
+    fn receive(&mut self, bytes: &[u8]) {
+        let progress = self.host.receive(bytes);
+        self.plaintext.extend(progress.plaintext);
+        self.unsent.extend(progress.reply);
+        self.state = progress.state;
+        self.failure = progress.failure.map(Error::of_host);
     }
 }
 
@@ -344,7 +237,7 @@ impl<S> MidHandshakeTlsStream<S> {
 impl<S: Read + Write> MidHandshakeTlsStream<S> {
     pub fn handshake(mut self) -> Handshake<S> {
         let mut run = |tls: &mut TlsStream<S>| {
-            while tls.session.state == host::HANDSHAKING || tls.session.failure.is_some() {
+            while tls.session.state == State::Handshaking || tls.session.failure.is_some() {
                 tls.check()?;
                 tls.flush()?;
                 tls.pull()?;
@@ -388,11 +281,12 @@ impl<S: Read + Write> TlsStream<S> {
     }
 
     pub fn peer_certificate(&self) -> Result<Option<Certificate>, Error> {
-        Ok(self.session.details().1.into_iter().next())
+        let details = self.session.host.details();
+        Ok(details.and_then(|it| it.certificates.into_iter().next()).map(Certificate))
     }
 
     pub fn negotiated_alpn(&self) -> Result<Option<Vec<u8>>, Error> {
-        Ok(self.session.details().0)
+        Ok(self.session.host.details().and_then(|it| it.protocol))
     }
 
     pub fn tls_server_end_point(&self) -> Result<Option<Vec<u8>>, Error> {
@@ -401,10 +295,7 @@ impl<S: Read + Write> TlsStream<S> {
 
     pub fn shutdown(&mut self) -> io::Result<()> {
         if !std::mem::replace(&mut self.session.is_shut_down, true) {
-            let mut alert = Default::default();
-            // SAFETY: `alert` has the layout of the interface's result.
-            unsafe { host::close(self.session.handle, &mut alert) };
-            self.session.unsent.extend(own::<u8>(alert));
+            self.session.unsent.extend(self.session.host.close());
         }
         self.flush()
     }
@@ -441,7 +332,7 @@ impl<S: Read + Write> Read for TlsStream<S> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while !buffer.is_empty() && self.session.plaintext.is_empty() {
             self.check()?;
-            if self.session.state == host::CLOSED {
+            if self.session.state == State::Closed {
                 break;
             }
             // A reply, as to a key update, can wait. The next write reports a broken connection.
@@ -463,10 +354,9 @@ impl<S: Read + Write> Write for TlsStream<S> {
             ));
         } else if self.session.writing == 0 && !bytes.is_empty() {
             self.check()?;
-            let (count, mut outcome) = (bytes.len().min(CHUNK_MAX), Default::default());
-            // SAFETY: `count` is within `bytes`, which the host only reads.
-            unsafe { host::send(self.session.handle, bytes.as_ptr(), count, &mut outcome) };
-            self.session.unsent.extend(own::<u8>(value_of(outcome).map_err(io::Error::other)?));
+            let count = bytes.len().min(CHUNK_MAX);
+            let sent = self.session.host.send(&bytes[..count]).map_err(Error::of_host);
+            self.session.unsent.extend(sent.map_err(io::Error::other)?);
             self.session.writing = count;
         }
         self.push()?;

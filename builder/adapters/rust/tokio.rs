@@ -7,14 +7,15 @@
 //! | listens for `SIGTERM`, or else for `SIGINT` | gets that signal | gets it after `SIGNAL_DELAY` |
 //! | is a server without such a listener | exits with 0 | serves them, until it is killed |
 
-use std::collections::{BTreeMap, BTreeSet};
+mod host;
+
+use std::collections::BTreeMap;
 use std::io;
-use std::mem::ManuallyDrop;
-use std::net::TcpStream;
-use std::os::fd::{AsRawFd, FromRawFd, RawFd};
 use std::sync::{Mutex, MutexGuard};
 use std::task::Waker;
 use std::time::{Duration, Instant};
+
+use host::environment::initial_cwd;
 
 const SIGINT: i32 = 2;
 const SIGTERM: i32 = 15;
@@ -24,19 +25,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const COUNT_EVERY: Duration = Duration::from_millis(20);
 /// A graceful shutdown closes the connections whose request has not arrived yet.
 const SIGNAL_DELAY: Duration = Duration::from_millis(250);
-
-#[link(wasm_import_module = "skep:task/lifecycle@0.1.0")]
-extern "C" {
-    #[link_name = "is-stopping"]
-    fn host_is_stopping() -> i32;
-}
-
-#[link(wasm_import_module = "wasi:cli/environment@0.2.0")]
-extern "C" {
-    /// It writes whether there is one, its address and its length.
-    #[link_name = "initial-cwd"]
-    fn initial_directory(result: *mut [usize; 3]);
-}
 
 /// A program may read its settings before it builds a runtime.
 #[used]
@@ -49,13 +37,8 @@ pub(crate) extern "C" fn enter_working_directory() {
     // The linker takes only the parts of a library that the program refers to.
     std::hint::black_box(&BEFORE_MAIN);
     ONCE.call_once(|| {
-        let mut result = [0; 3];
-        // SAFETY: the signature is that of the interface.
-        unsafe { initial_directory(&mut result) };
-        let [is_some, address, length] = result;
-        if is_some == 1 && std::env::current_dir().is_ok_and(|it| it.parent().is_none()) {
-            // SAFETY: the host has filled exactly this much memory from the program's allocator.
-            let path = unsafe { String::from_raw_parts(address as *mut u8, length, length) };
+        let is_at_root = std::env::current_dir().is_ok_and(|it| it.parent().is_none());
+        if let Some(path) = initial_cwd().filter(|_| is_at_root) {
             if let Err(error) = std::env::set_current_dir(&path) {
                 eprintln!("cannot enter the working directory {path}: {error}");
             }
@@ -63,15 +46,30 @@ pub(crate) extern "C" fn enter_working_directory() {
     });
 }
 
-fn is_stopping() -> bool {
-    // SAFETY: the signature is that of the interface.
-    unsafe { host_is_stopping() != 0 }
+/// Whether the task has been asked to stop. hyper then ends each connection after its response.
+pub fn is_stopping() -> bool {
+    host::lifecycle::is_stopping()
+}
+
+/// Lives as long as an accepted connection.
+pub(crate) struct Client(());
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        state().clients -= 1;
+    }
+}
+
+#[cfg(feature = "net")]
+pub(crate) fn count_client(mut stream: crate::net::TcpStream) -> crate::net::TcpStream {
+    state().clients += 1;
+    stream.client = Some(Client(()));
+    stream
 }
 
 struct State {
-    /// The ports of the listeners, and the highest descriptor that one of them has returned.
-    ports: BTreeSet<u16>,
-    last_client: RawFd,
+    is_server: bool,
+    clients: usize,
     /// The signal that a stop becomes.
     wanted: Option<i32>,
     /// The wakers of the `Signal`s, by their numbers.
@@ -84,8 +82,8 @@ struct State {
 
 fn state() -> MutexGuard<'static, State> {
     static STATE: Mutex<State> = Mutex::new(State {
-        ports: BTreeSet::new(),
-        last_client: -1,
+        is_server: false,
+        clients: 0,
         wanted: None,
         waiting: BTreeMap::new(),
         signals: 0,
@@ -96,17 +94,8 @@ fn state() -> MutexGuard<'static, State> {
 }
 
 impl State {
-    fn has_clients(&self) -> bool {
-        (0..=self.last_client).any(|descriptor| {
-            // SAFETY: it is never closed here, and any other kind of descriptor gives an error.
-            let socket = ManuallyDrop::new(unsafe { TcpStream::from_raw_fd(descriptor) });
-            let port = socket.peer_addr().and(socket.local_addr()).map(|it| it.port());
-            port.is_ok_and(|port| self.ports.contains(&port))
-        })
-    }
-
     fn awaits_stop(&self) -> bool {
-        self.sent.is_none() && (self.wanted.is_some() || !self.ports.is_empty())
+        self.sent.is_none() && (self.wanted.is_some() || self.is_server)
     }
 }
 
@@ -127,7 +116,7 @@ pub(crate) fn follow_stop() {
         return;
     }
     state.stop = Some((began, now));
-    if (state.wanted.is_none() || now - began < SIGNAL_DELAY) && state.has_clients() {
+    if (state.wanted.is_none() || now - began < SIGNAL_DELAY) && state.clients > 0 {
         return;
     }
     state.sent = Some(state.wanted.unwrap_or_else(|| std::process::exit(0)));
@@ -141,22 +130,14 @@ pub(crate) fn follow_stop() {
 pub(crate) fn accept(
     listener: &mio::net::TcpListener,
 ) -> io::Result<(mio::net::TcpStream, std::net::SocketAddr)> {
-    let (accepted, mut state) = (listener.accept(), state());
-    if accepted.is_ok() || state.ports.is_empty() {
-        state.ports.insert(listener.local_addr().map_or(0, |address| address.port()));
-    }
-    match &accepted {
-        Ok((client, _)) => state.last_client = state.last_client.max(client.as_raw_fd()),
-        Err(_) if is_stopping() => return Err(io::ErrorKind::WouldBlock.into()),
-        Err(_) => {}
-    }
-    accepted
+    state().is_server = true;
+    let idle = |error| if is_stopping() { io::ErrorKind::WouldBlock.into() } else { error };
+    listener.accept().map_err(idle)
 }
 
 /// Runs a job as if on a thread of its own, so that it may take a free lock with `blocking_lock`.
 #[cfg(feature = "rt")]
 pub(crate) fn run_blocking<R>(job: impl FnOnce() -> R) -> R {
-    #[cfg(feature = "rt-multi-thread")]
     if crate::runtime::context::current_enter_context().is_entered() {
         return crate::runtime::context::exit_runtime(job);
     }

@@ -66,9 +66,7 @@ async fn build(job: &Job<'_>, facts: &Facts) -> Result<Program> {
             let paths = defaults.into_iter().flatten().filter_map(Value::as_str);
             let paths = Vec::from_iter(paths.map(|it| facts.root.join(it).join(CARGO)));
             let has_default = all.iter().any(|it| paths.contains(&it.file));
-            all.retain(
-                |it| if has_default { paths.contains(&it.file) } else { it.name != "xtask" },
-            );
+            all.retain(|it| if has_default { paths.contains(&it.file) } else { !is_helper(it) });
         }
         // Among packages, a library is as likely to be a part as the app.
         if all.iter().any(|it| it.file != all[0].file) {
@@ -87,8 +85,13 @@ async fn build(job: &Job<'_>, facts: &Facts) -> Result<Program> {
     // Adapting tokio for a native member would change the component's build, or refuse it.
     let whole = adapt::Choice { manifest: &facts.root.join(CARGO), arguments: Vec::new() };
     if is_workspace && whole.packages(job).await.is_ok_and(|it| rust::is_native(&it)) {
-        let all = targets(job, facts, &facts.root).await.unwrap_or_default();
-        if all.len() > 1 && preferred(job.name, job.target, &all).is_some() {
+        let mut all = targets(job, facts, &facts.root).await.unwrap_or_default();
+        let (has_several, started) =
+            (all.len() > 1, job.docker.start.and_then(|it| it.binary.as_deref()));
+        let wanted =
+            [job.target, job.name, started.unwrap_or_default()].map(|it| it.replace('_', "-"));
+        all.retain(|it| !is_helper(it) || wanted.contains(&it.name));
+        if has_several && preferred(job.name, job.target, &all).is_some() {
             return build_member(job, facts, all).await;
         }
     }
@@ -104,6 +107,11 @@ async fn build(job: &Job<'_>, facts: &Facts) -> Result<Program> {
         }
         built => built,
     }
+}
+
+/// By convention, these members of a workspace are tools beside the app. SeaORM creates `migration`.
+fn is_helper(target: &Built) -> bool {
+    ["migration", "xtask"].contains(&target.name.as_str())
 }
 
 /// Has Cargo write the tables from which a trap gets its lines, unless the user decides that.

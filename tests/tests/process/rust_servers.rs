@@ -37,32 +37,47 @@ fn build(daemon: &Daemon, project: &Path) -> Result<Finished> {
     daemon.run_within(&mut shell, LIMIT)
 }
 
-/// Builds `tests/apps/tokio` with the oldest (0) or the newest (1) versions that the edits name.
-fn build_app(daemon: &Daemon, end: usize, features: &str, dockerfile: Option<&str>) -> Result<()> {
-    let (source, project) = (repository().join("tests/apps/tokio"), daemon.dir().join("app"));
-    let mut files = Vec::from_iter(dockerfile.map(|it| ("Dockerfile".to_owned(), it.to_owned())));
-    for name in ["page.txt", "src/main.rs", "src/clients.rs", "Cargo.toml"] {
-        files.push((name.to_owned(), fs::read_to_string(source.join(name))?));
-    }
-    let mut pins = Vec::new();
+/// The edited crates in their order, each with its oldest (0) or newest (1) version.
+fn edited(end: usize) -> Result<Vec<(String, String)>> {
     let edits = fs::read_to_string(repository().join("builder/adapters/rust/edits.toml"))?;
-    for part in edits.split("[[crates]]").skip(1) {
-        let quoted = Vec::from_iter(part.split('"').skip(1).step_by(2));
-        pins.push((quoted[0], quoted[1 + end]));
+    let quoted = |part: &str, at: usize| part.split('"').nth(2 * at + 1).unwrap_or("").to_owned();
+    Ok(edits.split("[[crates]]").skip(1).map(|it| (quoted(it, 0), quoted(it, 1 + end))).collect())
+}
+
+/// Builds a copy of an app, whose manifest gets `features` and `more`. Returns what the build printed.
+fn build_copy(daemon: &Daemon, app: &str, features: &str, more: &str) -> Result<String> {
+    let (source, project) = (repository().join("tests/apps").join(app), daemon.dir().join("app"));
+    let mut files = Vec::new();
+    for name in ["page.txt", "src/main.rs", "src/clients.rs", "Cargo.toml"] {
+        files.push((name.to_owned(), fs::read_to_string(source.join(name)).unwrap_or_default()));
     }
     let (_, manifest) = files.last_mut().expect("it is there");
-    *manifest = manifest.replace("default = []", &format!("default = [{features}]"));
-    // No target has these dependencies, so they only select versions.
-    *manifest += "[target.'cfg(any())'.dependencies]\n";
-    pins.iter().for_each(|(name, version)| *manifest += &format!("{name} = '={version}'\n"));
+    *manifest = manifest.replace("default = []", &format!("default = [{features}]")) + more;
     write_files(&project, &files)?;
+    let locked = Command::new("cargo").arg("generate-lockfile").current_dir(&project).output()?;
+    ensure!(locked.status.success(), "{}", String::from_utf8_lossy(&locked.stderr));
+    files.push(("Cargo.lock".to_owned(), fs::read_to_string(project.join("Cargo.lock"))?));
     let built = build(daemon, &project)?;
     ensure!(built.code == 0, "{built:?}");
-    for (name, version) in pins.iter().filter(|it| it.0 == "tokio" || features == ALL) {
-        ensure!(built.stderr.contains(&format!("{name} {version} (")), "{built:?}");
-    }
     for (name, text) in files {
         ensure!(fs::read_to_string(project.join(&name))? == text, "{name} has changed");
+    }
+    Ok(built.stderr)
+}
+
+/// Builds `tests/apps/tokio` with one end of the versions that the edits name.
+fn build_app(daemon: &Daemon, end: usize, features: &str) -> Result<()> {
+    let mut pins = edited(end)?;
+    pins.retain(|(name, version)| match name.as_str() {
+        "hyper" => version.starts_with('1'),
+        name => !["redis", "reqwest", "sqlx", "sqlx-sqlite"].contains(&name),
+    });
+    // No target has these dependencies, so they only select versions.
+    let mut more = "[target.'cfg(any())'.dependencies]\n".to_owned();
+    pins.iter().for_each(|(name, version)| more += &format!("{name} = '={version}'\n"));
+    let printed = build_copy(daemon, "tokio", features, &more)?;
+    for (name, version) in pins.iter().filter(|it| it.0 == "tokio" || features == ALL) {
+        ensure!(printed.contains(&format!("{name} {version} (")), "{printed}");
     }
     Ok(())
 }
@@ -82,6 +97,35 @@ fn post(port: u16, path: &str, body: &str) -> Result<String> {
 fn wait_for_line(daemon: &Daemon, service: &str, text: &str) -> Result<()> {
     let logs = || daemon.skep(&["service", "logs", "--raw", service]);
     wait_for(text, logs, |it| it.stdout.contains(text) || it.stderr.contains(text)).map(drop)
+}
+
+/// Clients that keep their connections busy lose no request to an update, and do not delay it.
+fn check_busy_update(daemon: &Daemon, name: &str) -> Result<()> {
+    let port = serve(daemon, name, "--update-order start-first")?;
+    let (is_done, connected) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let ask = || -> Result<()> {
+        while !is_done.load(Ordering::Relaxed) {
+            let mut stream = std::net::TcpStream::connect(("127.0.0.1", port))?;
+            let mut response = http::get_kept(&mut stream, "localhost", "/")?;
+            connected.fetch_add(1, Ordering::Relaxed);
+            while response.header("connection") != Some("close") && !is_done.load(Ordering::Relaxed)
+            {
+                response = http::get_kept(&mut stream, "localhost", "/")?;
+                ensure!(response.body == "hello", "{}", response.body);
+            }
+        }
+        Ok(())
+    };
+    let count = || Ok(connected.load(Ordering::Relaxed));
+    std::thread::scope(|scope| {
+        let clients = [scope.spawn(ask), scope.spawn(ask)];
+        let updated = wait_for("the clients", count, |it| *it == 2)
+            .and_then(|_| daemon.skep(&["service", "update", "--force", name])?.ok())
+            .and_then(|_| wait_for("their new connections", count, |it| *it >= 4));
+        is_done.store(true, Ordering::Relaxed);
+        clients.into_iter().try_for_each(|it| it.join().expect("no panic"))?;
+        updated.map(drop)
+    })
 }
 
 /// Tries blocking jobs, files, each way to stop, and a panic.
@@ -107,7 +151,7 @@ fn check_life(daemon: &Daemon) -> Result<()> {
         wait_for_line(daemon, name, "panicked at src/main.rs:")?;
         wait_for("the next task", || http::get(port, "/"), |it| it.body == "hello")?;
     }
-    Ok(())
+    check_busy_update(daemon, "busy")
 }
 
 /// The node trusts one of two servers. The other needs the option `connections`, or a variable.
@@ -129,7 +173,7 @@ fn check_authorities(end: usize) -> Result<Daemon> {
     let env = vec![("SSL_CERT_FILE".into(), public), ("SSL_CERT_DIR".into(), String::new())];
     let daemon = Daemon::start_with(Setup { args, env, ..Setup::default() })?;
     daemon.init_swarm()?;
-    build_app(&daemon, end, ALL, None)?;
+    build_app(&daemon, end, ALL)?;
     daemon.skep(&["secret", "create", "ca.pem", &private])?.ok()?;
     let option = |host| format!(r#"-l skep.connections={{"{host}:*":{{"ca":"ca.pem"}}}}"#);
     for (name, flags, expected) in [
@@ -138,7 +182,8 @@ fn check_authorities(end: usize) -> Result<Daemon> {
         ("other", option("other.test"), [true, false]),
         ("variable", "-e SSL_CERT_FILE=/run/secrets/ca.pem".to_owned(), [false, true]),
     ] {
-        let port = serve(&daemon, name, &format!("--secret ca.pem -e HOME=/tmp {flags}"))?;
+        let port =
+            serve(&daemon, name, &format!("--secret ca.pem -e HOME=/tmp -e HOSTNAME=box {flags}"))?;
         for (server, is_trusted) in ports.into_iter().zip(expected) {
             let body = post(port, "/fetch", &format!("https://{HOST}:{server}"))?;
             let sign = if is_trusted { "s_server" } else { "InvalidCertificate" };
@@ -148,7 +193,12 @@ fn check_authorities(end: usize) -> Result<Daemon> {
             assert!(body.contains(sign), "{name}: {body}");
         }
         assert_eq!(http::get(port, "/roots")?.body, "1");
-        assert_eq!(post(port, "/log", "a line")?, "a line");
+        let line: serde_json::Value = serde_json::from_str(&post(port, "/log", "a line")?)?;
+        let expected = serde_json::json!(["box", "box", 1, "a line"]);
+        assert_eq!(
+            serde_json::json!(["name", "hostname", "pid", "msg"].map(|it| &line[it])),
+            expected
+        );
     }
     Ok(daemon)
 }
@@ -161,9 +211,50 @@ fn a_rust_server_works_with_the_oldest_and_newest_edited_versions() -> Result<()
 
 #[test]
 #[ignore = "run by `cargo xtask soak apps`"]
+fn a_rust_server_works_with_earlier_generations_of_its_crates() -> Result<()> {
+    let (postgres, redis) = (Server::start(Kind::Postgres)?, Server::start(Kind::Redis)?);
+    let args = Vec::from([&postgres, &redis].map(|it| format!("--allow-host-port={}", it.port())));
+    let daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
+    daemon.init_swarm()?;
+    let versions = |name: &str, end| -> Result<Vec<String>> {
+        Ok(edited(end)?.into_iter().filter(|it| it.0 == name).map(|it| it.1).collect())
+    };
+    for (round, (end, sqlx, runtime, features)) in [
+        (0, &versions("sqlx", 0)?[0], "async-std-rustls", ""),
+        (1, &versions("sqlx", 0)?[1], "async-std-native-tls", ""),
+        (1, &versions("sqlx-sqlite", 0)?[0], "async-std", "'sqlite'"),
+        (1, &versions("sqlx-sqlite", 1)?[0], "async-std", "'sqlite'"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let mut more = format!(
+            "sqlx = {{ version = '={sqlx}', default-features = false, features = ['postgres', 'runtime-{runtime}'] }}\n"
+        );
+        for name in ["hyper", "redis", "reqwest"] {
+            more += &format!("{name} = '={}'\n", versions(name, end)?[0]);
+        }
+        build_copy(&daemon, "tokio-older", features, &more)?;
+        let port = serve(&daemon, &format!("web{round}"), "")?;
+        assert_eq!(http::get(port, "/blocking")?.body, "42");
+        assert_eq!(post(port, "/fetch", "http://localhost:3000")?, "hello");
+        assert_eq!(post(port, "/postgres", &postgres.url(HOST))?, "42", "{sqlx}");
+        assert_eq!(post(port, "/redis", &redis.url(HOST))?, "42");
+        if !features.is_empty() {
+            assert_eq!(post(port, "/sqlite", "sqlite:/tmp/a.db?mode=rwc")?, "200", "{sqlx}");
+            assert_eq!(post(port, "/sqlite", "sqlite::memory:")?, "200", "{sqlx}");
+        }
+        check_busy_update(&daemon, &format!("busy{round}"))?;
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "run by `cargo xtask soak apps`"]
 fn a_rust_server_follows_its_dockerfile_and_serves_a_tenant() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
-    build_app(&daemon, 1, "'sqlite'", Some(DOCKERFILE))?;
+    write_files(&daemon.dir().join("app"), &[("Dockerfile".to_owned(), DOCKERFILE.to_owned())])?;
+    build_app(&daemon, 1, "'sqlite'")?;
     check_life(&daemon)?;
     serve(&daemon, "ipv6", "-e ADDRESS=[::]:3000")?;
     let ann = Tenant::create(&daemon, "ann", "--adopt ann", &[])?;
@@ -188,7 +279,7 @@ fn a_rust_server_uses_the_usual_clients() -> Result<()> {
     let args = Vec::from(all.map(|it| format!("--allow-host-port={}", it.port())));
     let daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
     daemon.init_swarm()?;
-    build_app(&daemon, 1, ALL, None)?;
+    build_app(&daemon, 1, ALL)?;
     daemon.skep_input(&["secret", "create", "ca", "-"], read("ca.pem")?.as_bytes())?.ok()?;
     let port = serve(&daemon, "web", "-e GRPC=1 --secret ca")?;
     let verified = "?sslmode=verify-full&sslrootcert=/run/secrets/ca";
@@ -209,7 +300,7 @@ fn a_rust_server_uses_the_usual_clients() -> Result<()> {
 #[ignore = "run by `cargo xtask soak apps`"]
 fn a_rust_server_that_is_killed_during_writes_keeps_every_acknowledged_row() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
-    build_app(&daemon, 1, "'sqlite'", None)?;
+    build_app(&daemon, 1, "'sqlite'")?;
     let port = serve(&daemon, "web", "--mount src=data,dst=/data")?;
     let (is_done, count) = (AtomicBool::new(false), AtomicUsize::new(0));
     let write = || {
@@ -247,8 +338,10 @@ fn a_rust_server_that_cannot_work_is_refused_before_it_compiles() -> Result<()> 
     let daemon = Daemon::start_swarm()?;
     let manifest = "package = { name = 'old', edition = '2024' }\n[workspace]\n[dependencies]\n\
                     tokio = { version = '=1.50.0', features = ['full'] }\nopenssl = '0.10'\nr2d2 = '0.8'";
-    let (project, files) =
-        (daemon.dir().join("app"), [("Cargo.toml", manifest), ("src/main.rs", "")]);
+    let (project, files) = (
+        daemon.dir().join("app"),
+        [("Cargo.toml", manifest), ("src/main.rs", "use {openssl, r2d2};")],
+    );
     write_files(&project, &files.map(|(name, text)| (name.to_owned(), text.to_owned())))?;
     let error = build(&daemon, &project)?.refused()?;
     for part in ["tokio 1.50.0 is older", "needs OpenSSL", "starts threads"] {

@@ -1,7 +1,8 @@
 //! Prepares the build of a tokio program, as [`crate::plan::rust`] decides.
 //!
 //! Cargo resolves the project's own manifest and lock file. Its `RUSTC_WRAPPER` then gives the
-//! compiler an edited copy of some crates. The cache has:
+//! compiler an edited copy of some crates. A copy with another manifest is a path override instead,
+//! which also leaves the lock file alone. The cache has:
 //!
 //! | in `rust/` | content |
 //! |---|---|
@@ -19,13 +20,14 @@ use std::time::{Duration, SystemTime};
 use serde_json::Value;
 use tokio::process::Command;
 
-use super::{TARGET, command, install};
+use super::{TARGET, command, install, optional};
 use crate::diagnostics::{Error, Result};
 use crate::formats::digest_of;
 use crate::perform::Job;
 use crate::perform::interpreted::cache::{self, Access, Lock};
-use crate::perform::tools::{cache_directory, execute, write};
-use crate::plan::rust::{self, Adapter, Package};
+use crate::perform::tools::{cache_directory, execute, read, write};
+use crate::plan::component::CARGO;
+use crate::plan::rust::{self, Adapter, Package, Plan};
 
 const ZIG: &str = include_str!("../../../interpreters/javascript/engine/zig.txt");
 const FILES: [(&str, &str); 9] = [
@@ -43,15 +45,13 @@ const FLAG_VARIABLES: &str =
     "RUSTFLAGS CARGO_ENCODED_RUSTFLAGS CARGO_BUILD_RUSTFLAGS CARGO_TARGET_WASM32_WASIP2_RUSTFLAGS";
 pub(super) const HINT: &str = "if the error is in a dependency, try `cargo update`; \
     child processes, Unix sockets, `std::os::unix` and C++ are not available in WASI";
-/// Takes the place of the script of openssl-sys, which would look for the library.
-const WITHOUT_OPENSSL: &str = "target.wasm32-wasip2.openssl.rustc-link-lib=[]";
 /// What no build has used for this long is deleted. A copy of tokio has 5 MB, and Zig 300 MB.
 const UNUSED_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// What Cargo is asked to build.
 pub(super) struct Choice<'a> {
     pub(super) manifest: &'a Path,
-    /// Only `--features` and `--example` count.
+    /// Only `--features`, `--config` and `--example` count.
     pub(super) arguments: Vec<String>,
 }
 
@@ -59,7 +59,8 @@ impl Choice<'_> {
     /// What Cargo prints.
     async fn ask(&self, job: &Job<'_>, line: &str) -> Result<Vec<u8>> {
         let mut cargo = command(job, line);
-        cargo.args(self.arguments.iter().filter(|it| it.starts_with("--features")));
+        let counts = |it: &&String| it.starts_with("--features") || it.starts_with("--config");
+        cargo.args(self.arguments.iter().filter(counts));
         cargo.args(["--quiet", "--manifest-path"]).arg(self.manifest);
         // This also captures standard error.
         let output = cargo.output().await.map_err(|error| {
@@ -94,42 +95,86 @@ impl Choice<'_> {
     }
 }
 
+/// What `cargo metadata` prints.
+struct Metadata(Value);
+
+impl Metadata {
+    async fn read(job: &Job<'_>, of: &Choice<'_>) -> Result<Self> {
+        let line = format!("metadata --format-version 1 --filter-platform {TARGET}");
+        Ok(Self(serde_json::from_slice(&of.ask(job, &line).await?).unwrap_or_default()))
+    }
+
+    fn versions(&self, name: &str) -> Vec<&Value> {
+        self.0["packages"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|it| it["name"] == name)
+            .collect()
+    }
+
+    fn package(&self, package: &Package) -> &Value {
+        let (all, version) = (self.versions(&package.name), package.version.to_string());
+        all.into_iter().find(|it| it["version"] == *version).unwrap_or(&Value::Null)
+    }
+
+    fn dependencies(&self, package: &Package) -> &[Value] {
+        let mut nodes = self.0["resolve"]["nodes"].as_array().into_iter().flatten();
+        let id = &self.package(package)["id"];
+        nodes
+            .find(|it| it["id"] == *id)
+            .and_then(|it| it["deps"].as_array())
+            .map_or(&[], Vec::as_slice)
+    }
+
+    /// Only the project's own crates are read. The binaries of a dependency are not built.
+    fn names(&self, user: &Package, dependency: &Package) -> bool {
+        let (listed, id) = (self.package(user), &self.package(dependency)["id"]);
+        let name = self.dependencies(user).iter().find(|it| it["pkg"] == *id).map(|it| &it["name"]);
+        let (true, Some(name)) = (listed["source"].is_null(), name.and_then(Value::as_str)) else {
+            return true;
+        };
+        let mut targets = listed["targets"].as_array().into_iter().flatten().map(|it| {
+            let is_built = user.is_root || it["kind"][0] != "bin";
+            (Path::new(it["src_path"].as_str().unwrap_or_default()), is_built)
+        });
+        let skipped = Vec::from_iter(targets.clone().filter(|it| !it.1).map(|it| it.0));
+        let has_name = |root: &Path| {
+            let sources = optional::sources(&root.with_file_name(""));
+            sources.iter().any(|it| !skipped.contains(&&*it.0) && optional::is_named(name, &it.1))
+        };
+        targets.any(|(root, _)| !root.ends_with("build.rs") && has_name(root))
+    }
+}
+
 /// Gives `cargo` the edits and the C compiler. Returns whether the program needs them.
 pub(super) async fn prepare(job: &Job<'_>, of: &Choice<'_>, cargo: &mut Command) -> Result<bool> {
-    let (packages, adapters) = (of.packages(job).await?, rust::adapters()?);
-    let Some(adapted) = rust::decide(&packages, &adapters, is_unstable(job))? else {
+    let (mut packages, adapters) = (of.packages(job).await?, rust::adapters()?);
+    if !rust::is_adapted(&packages, is_unstable(job)) {
         return Ok(false);
-    };
-    let line = format!("metadata --format-version 1 --filter-platform {TARGET}");
-    let metadata: Value = serde_json::from_slice(&of.ask(job, &line).await?).unwrap_or_default();
-    let listed = |package: &Package| {
-        let (name, version) = (&package.name, package.version.to_string());
-        let mut all = metadata["packages"].as_array().into_iter().flatten();
-        all.find(|it| it["name"] == **name && it["version"] == *version).unwrap_or(&Value::Null)
-    };
+    }
     let cache = cache_directory().map(|it| it.join("rust")).ok_or_else(|| {
         Error::new("a tokio program needs a cache directory").hint("set HOME or XDG_CACHE_HOME")
     })?;
     let _lock = Lock::of(&cache, Access::Write, "a tokio program", job.note).await;
-    let texts = FILES.iter().chain(&rust::MODULES).map(|it| it.1).chain([rust::EDITS]);
-    let tools = cache.join(short_hash(&String::from_iter(texts)));
-    for (name, text) in FILES.iter().filter(|it| !tools.join(it.0).exists()) {
-        write(&tools.join(name), text.as_bytes())?;
+    let (tools, mut metadata) = (install_scripts(&cache)?, Metadata::read(job, of).await?);
+    let setting = overrides(&tools, &rust::overrides(&packages, &adapters), &metadata)?;
+    if let Some(setting) = &setting {
+        let arguments = Vec::from_iter(of.arguments.iter().chain([setting]).cloned());
+        let of = Choice { manifest: of.manifest, arguments };
+        (packages, metadata) = (of.packages(job).await?, Metadata::read(job, &of).await?);
     }
-    for name in ["ar.sh", "cc.sh", "rustc.sh", "zig.sh"] {
-        fs::set_permissions(tools.join(name), fs::Permissions::from_mode(0o755))?;
-    }
-    for (package, adapter) in &adapted {
-        copy_edited(&tools, package, listed(package), Some(*adapter))?;
-    }
-    for package in packages.iter().filter(|it| it.is_unused) {
-        copy_edited(&tools, package, listed(package), None)?;
-        cargo.args(["--config", WITHOUT_OPENSSL]);
-    }
+    let plan = match rust::decide(&packages, &adapters, &|user, it| metadata.names(user, it)) {
+        // It may have been ported.
+        Err(_) if is_unstable(job) => return Ok(false),
+        plan => plan?,
+    };
+    cargo.args(setting);
+    copy_all(&tools, &plan, &metadata, cargo)?;
     if !job.is_quiet {
-        (job.note)(&rust::describe(&adapted, &packages));
+        (job.note)(&rust::describe(&plan));
     }
-    if packages.iter().any(|it| !it.is_unused && compiles_c(&metadata, listed(it))) {
+    if plan.used.iter().flat_map(|it| metadata.dependencies(it)).any(|it| it["name"] == "cc") {
         install_zig(job, &cache, &tools).await?;
         cargo.env("CC_wasm32_wasip2", tools.join("cc.sh"));
         cargo.env("AR_wasm32_wasip2", tools.join("ar.sh"));
@@ -146,6 +191,56 @@ pub(super) async fn prepare(job: &Job<'_>, of: &Choice<'_>, cargo: &mut Command)
     Ok(true)
 }
 
+/// Returns their directory.
+fn install_scripts(cache: &Path) -> Result<PathBuf> {
+    let files = FILES.iter().chain(&rust::MODULES).chain(&rust::HOST);
+    let tools =
+        cache.join(short_hash(&String::from_iter(files.map(|it| it.1).chain([rust::EDITS]))));
+    for (name, text) in FILES.iter().filter(|it| !tools.join(it.0).exists()) {
+        write(&tools.join(name), text.as_bytes())?;
+    }
+    for name in ["ar.sh", "cc.sh", "rustc.sh", "zig.sh"] {
+        fs::set_permissions(tools.join(name), fs::Permissions::from_mode(0o755))?;
+    }
+    Ok(tools)
+}
+
+/// Cargo's argument for the edited copies of these crates.
+fn overrides(
+    tools: &Path,
+    all: &[(&Package, &Adapter)],
+    metadata: &Metadata,
+) -> Result<Option<String>> {
+    let mut paths = Vec::new();
+    for (package, adapter) in all {
+        // An override replaces every version.
+        let name = &package.name;
+        if metadata.versions(name).len() > 1 {
+            return Err(Error::new(format!("{package} cannot be adapted beside another {name}"))
+                .hint(format!(
+                    "keep one version; `cargo tree -i {name}@{}` shows its users",
+                    package.version
+                )));
+        }
+        paths.push(copy_edited(tools, package, metadata.package(package), Some(*adapter))?);
+    }
+    Ok((!paths.is_empty()).then(|| format!("--config=paths={}", serde_json::json!(paths))))
+}
+
+fn copy_all(tools: &Path, plan: &Plan<'_>, metadata: &Metadata, cargo: &mut Command) -> Result<()> {
+    for (package, adapter) in plan.edited.iter().filter(|it| !it.1.is_override()) {
+        copy_edited(tools, package, metadata.package(package), Some(*adapter))?;
+    }
+    for package in &plan.emptied {
+        copy_edited(tools, package, metadata.package(package), None)?;
+        // This takes the place of its build script, which would look for the library.
+        if let Some(library) = metadata.package(package)["links"].as_str() {
+            cargo.arg(format!("--config=target.{TARGET}.{library}.rustc-link-lib=[]"));
+        }
+    }
+    Ok(())
+}
+
 fn short_hash(text: &str) -> String {
     digest_of(text.as_bytes()).hex()[..16].to_owned()
 }
@@ -158,19 +253,13 @@ fn is_unstable(job: &Job<'_>) -> bool {
     settings.any(|it| it.contains("tokio_unstable"))
 }
 
-fn compiles_c(metadata: &Value, package: &Value) -> bool {
-    let mut nodes = metadata["resolve"]["nodes"].as_array().into_iter().flatten();
-    let used = nodes.find(|it| it["id"] == package["id"]).and_then(|it| it["deps"].as_array());
-    used.into_iter().flatten().any(|it| it["name"] == "cc")
-}
-
 /// `listed` is the package in Cargo's metadata. Without an `adapter`, the copy has no code.
 fn copy_edited(
     tools: &Path,
     package: &Package,
     listed: &Value,
     adapter: Option<&Adapter>,
-) -> Result<()> {
+) -> Result<PathBuf> {
     let Some(manifest) = listed["manifest_path"].as_str() else {
         return Err(Error::new(format!("Cargo does not list {package}"))
             .hint("run `cargo metadata` to see why"));
@@ -185,26 +274,31 @@ fn copy_edited(
     let copy = tools.join(format!("crates{directory}-{}", package.version));
     if copy.is_dir() {
         mark_used(&copy);
-        return Ok(());
+        return Ok(copy);
     }
-    let read = |name: &str| fs::read_to_string(source.join(name)).unwrap_or_default();
-    let edited = match adapter {
-        Some(adapter) => adapter.apply(&package.version, &read)?,
-        None => [(rust::ROOT, String::new())].into(),
-    };
-    let draft = cache::draft(tools)?;
-    let files = ignore::WalkBuilder::new(&source).standard_filters(false).build().flatten();
-    for file in files.filter(|it| it.path().is_file()) {
-        let to = draft.path().join(file.path().strip_prefix(&source).unwrap_or(file.path()));
+    let (draft, mut texts) = (cache::draft(tools)?, rust::Texts::new());
+    let put = |name: &str, bytes: &[u8]| {
+        let to = draft.path().join(name);
         fs::create_dir_all(to.with_file_name(""))
-            .and_then(|()| fs::write(&to, fs::read(file.path())?))
-            .map_err(|error| Error::io("copy", file.path(), &error))?;
+            .and_then(|()| fs::write(&to, bytes))
+            .map_err(|error| Error::io("write", &to, &error))
+    };
+    if let Some(adapter) = adapter {
+        let files = ignore::WalkBuilder::new(&source).standard_filters(false).build().flatten();
+        for file in files.map(ignore::DirEntry::into_path).filter(|it| it.is_file()) {
+            let name = file.strip_prefix(&source).unwrap_or(&file).to_string_lossy().into_owned();
+            match String::from_utf8(read(&file)?) {
+                Ok(text) => drop(texts.insert(name, text)),
+                Err(error) => put(&name, error.as_bytes())?,
+            }
+        }
+        adapter.apply(&package.version, &mut texts)?;
+    } else {
+        texts.extend([CARGO, rust::ROOT].map(|name| (name.to_owned(), String::new())));
     }
-    for (name, text) in edited {
-        write(&draft.path().join(name), text.as_bytes())?;
-    }
+    texts.iter().try_for_each(|(name, text)| put(name, text.as_bytes()))?;
     fs::create_dir_all(copy.with_file_name(""))?;
-    cache::commit(draft.path(), &copy)
+    cache::commit(draft.path(), &copy).map(|()| copy)
 }
 
 async fn install_zig(job: &Job<'_>, cache: &Path, tools: &Path) -> Result<()> {

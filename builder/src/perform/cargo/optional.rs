@@ -4,7 +4,7 @@
 //! compile the SDK until then.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
@@ -15,13 +15,20 @@ const SETTING: &str = "enable-used-dependencies";
 pub(super) fn features(manifest: &Path) -> Vec<String> {
     let mut names = offered(&fs::read_to_string(manifest).unwrap_or_default());
     if !names.is_empty() {
-        let mut walk = ignore::WalkBuilder::new(manifest.with_file_name("src"));
-        let files = walk.standard_filters(false).follow_links(true).build().flatten();
-        let files = files.filter(|file| file.path().extension().is_some_and(|it| it == "rs"));
-        let sources = Vec::from_iter(files.filter_map(|file| fs::read_to_string(file.path()).ok()));
-        names.retain(|name| sources.iter().any(|source| is_named(name, source)));
+        let sources = sources(&manifest.with_file_name("src"));
+        names.retain(|name| sources.iter().any(|(_, text)| is_named(name, text)));
     }
     names
+}
+
+/// The paths and texts of the Rust files beneath a directory.
+pub(super) fn sources(directory: &Path) -> Vec<(PathBuf, String)> {
+    let mut walk = ignore::WalkBuilder::new(directory);
+    let files = walk.standard_filters(false).follow_links(true).build().flatten();
+    let files = files.filter(|file| file.path().extension().is_some_and(|it| it == "rs"));
+    files
+        .filter_map(|it| Some((it.path().to_owned(), fs::read_to_string(it.path()).ok()?)))
+        .collect()
 }
 
 /// The optional dependencies that have a feature of their own name.
@@ -35,7 +42,7 @@ fn offered(text: &str) -> Vec<String> {
     optional.filter(|name| features[name].is_array() || !is_hidden(name)).collect()
 }
 
-fn is_named(dependency: &str, source: &str) -> bool {
+pub(super) fn is_named(dependency: &str, source: &str) -> bool {
     let code = source.lines().filter(|line| !line.trim_start().starts_with("//"));
     let mut words = code.flat_map(|line| line.split(|it: char| !it.is_alphanumeric() && it != '_'));
     let name = dependency.replace('-', "_");

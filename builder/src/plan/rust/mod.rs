@@ -6,11 +6,14 @@
 //! | sets `tokio_unstable` itself, and has one thread or would be refused | is plain, since it may have been ported |
 //! | links a crate that cannot work | is refused before anything compiles |
 //! | is any other | gets the edits of `adapters/rust/edits.toml` |
+//!
+//! A crate that cannot work is compiled without its code if nothing uses it: its users are edited to
+//! do without it, or are the project's own crates and never name it.
 
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 
 use semver::{Version, VersionReq};
@@ -27,11 +30,18 @@ use crate::facts::Facts;
 pub(crate) const TREE: &str = "tree --color never --prefix depth --format |{p}|{f}";
 pub(crate) const EDITS: &str = include_str!("../../../adapters/rust/edits.toml");
 /// The files that `module` can name.
-pub(crate) const MODULES: [(&str, &str); 4] = [
-    ("tls.rs", include_str!("../../../adapters/rust/tls.rs")),
+pub(crate) const MODULES: [(&str, &str); 6] = [
     ("appender.rs", include_str!("../../../adapters/rust/appender.rs")),
-    ("tokio.rs", include_str!("../../../adapters/rust/tokio.rs")),
     ("authorities.rs", include_str!("../../../adapters/rust/authorities.rs")),
+    ("hostname.rs", include_str!("../../../adapters/rust/hostname.rs")),
+    ("sqlx.rs", include_str!("../../../adapters/rust/sqlx.rs")),
+    ("tls.rs", include_str!("../../../adapters/rust/tls.rs")),
+    ("tokio.rs", include_str!("../../../adapters/rust/tokio.rs")),
+];
+/// The files that a module can use with `mod host`.
+pub(crate) const HOST: [(&str, &str); 2] = [
+    ("src/skep/host.rs", include_str!("../../../adapters/rust/host.rs")),
+    ("src/skep/host/bindings.rs", include_str!("../../../adapters/rust/host/bindings.rs")),
 ];
 pub(crate) const ROOT: &str = "src/lib.rs";
 /// With one of these, tokio does not compile for WASI as it is.
@@ -40,20 +50,24 @@ const NATIVE_FEATURES: &str = "fs io-std net process rt-multi-thread signal";
 const THREADS: &str = "starts threads, which WASI lacks";
 const NO_SOCKETS: &str = "has no sockets for WASI";
 const NO_OPENSSL: &str = "needs OpenSSL";
+const USE_TOKIO: &str = "use tokio instead of async-std or smol, also for DIRECT";
+const UPDATE: &str = "run `cargo update`, or use a newer DIRECT";
 /// A crate, its versions that cannot work, the reason and the fix. `DIRECT` is the project's own
 /// dependency that leads to it.
-const OBSTACLES: [[&str; 4]; 12] = [
+static OBSTACLES: [[&str; 4]; 14] = [
     ["actix-server", "*", THREADS, "use axum, or run the server outside Skep"],
-    ["async-io", "*", THREADS, "use DIRECT with tokio, or replace it"],
+    ["async-global-executor", "*", THREADS, USE_TOKIO],
+    ["async-io", "*", THREADS, USE_TOKIO],
+    ["async-std", "*", THREADS, USE_TOKIO],
+    ["polling", "*", NO_SOCKETS, USE_TOKIO],
     ["r2d2", "*", THREADS, "use deadpool or bb8 as the pool"],
-    ["sqlx-sqlite", "*", THREADS, "use rusqlite, or sqlx with PostgreSQL or MySQL"],
     ["tokio-rusqlite", "*", THREADS, "call rusqlite in `spawn_blocking`"],
     ["openssl", "*", NO_OPENSSL, "select rustls or native-tls, or replace DIRECT"],
     ["openssl-sys", "*", NO_OPENSSL, "select rustls or native-tls, or replace DIRECT"],
     ["pq-sys", "*", "needs libpq", "use tokio-postgres, sqlx or diesel-async"],
     ["mysqlclient-sys", "*", "needs libmysqlclient", "use sqlx or diesel-async"],
-    ["reqwest", "<0.13", NO_SOCKETS, "change Cargo.toml so that it leads to reqwest 0.13"],
-    ["socket2", "<0.6", NO_SOCKETS, "run `cargo update`, or use a newer DIRECT"],
+    ["ring", "<0.17", "does not compile for WASI", UPDATE],
+    ["socket2", "<0.6", NO_SOCKETS, UPDATE],
     ["tokio", "<1", NO_SOCKETS, "use a DIRECT that works with tokio 1"],
 ];
 
@@ -62,11 +76,24 @@ pub(crate) struct Package {
     pub(crate) name: String,
     pub(crate) version: Version,
     features: BTreeSet<String>,
-    /// The first of the project's own dependencies that leads to it.
-    direct: String,
-    /// It binds OpenSSL only for native-tls, whose edit leaves it without a use.
-    pub(crate) is_unused: bool,
+    /// The positions of its dependencies among the packages.
+    dependencies: Vec<usize>,
+    /// Cargo was asked to build it.
+    pub(crate) is_root: bool,
 }
+
+/// How a tokio program is built.
+pub(crate) struct Plan<'a> {
+    pub(crate) edited: Vec<(&'a Package, &'a Adapter)>,
+    /// These cannot work, and nothing uses them.
+    pub(crate) emptied: Vec<&'a Package>,
+    pub(crate) used: Vec<&'a Package>,
+}
+
+pub(crate) type Texts = BTreeMap<String, String>;
+
+/// Whether a crate's code may name its dependency.
+pub(crate) type Names<'a> = &'a dyn Fn(&Package, &Package) -> bool;
 
 /// The edits of one crate.
 #[derive(Deserialize)]
@@ -76,8 +103,10 @@ pub(crate) struct Adapter {
     versions: [String; 2],
     #[serde(default)]
     skips_older: bool,
+    before: Option<String>,
+    features: Option<String>,
     #[serde(default)]
-    skips_newer: bool,
+    drops: String,
     purpose: String,
     #[serde(default)]
     module: String,
@@ -96,9 +125,6 @@ struct Edit {
     is_repeated: bool,
 }
 
-/// The crates to edit, unless the build is plain.
-pub(crate) type Adapted<'a> = Option<Vec<(&'a Package, &'a Adapter)>>;
-
 pub(crate) fn adapters() -> Result<Vec<Adapter>> {
     let mut all: BTreeMap<String, Vec<Adapter>> =
         toml::from_str(EDITS).map_err(|error| Error::new(format!("invalid edits: {error}")))?;
@@ -107,7 +133,7 @@ pub(crate) fn adapters() -> Result<Vec<Adapter>> {
 
 /// Reads lines such as `2|bytes v1.0.0|default,std (*)`, and keeps each crate once.
 pub(crate) fn parse_tree(text: &str) -> Vec<Package> {
-    let (mut all, mut path) = (Vec::<Package>::new(), Vec::new());
+    let (mut all, mut path) = (Vec::<Package>::new(), Vec::<usize>::new());
     for line in text.lines() {
         let Some((depth, rest)) = line.split_once('|') else { continue };
         let Some((package, features)) = rest.rsplit_once('|') else { continue };
@@ -115,19 +141,19 @@ pub(crate) fn parse_tree(text: &str) -> Vec<Package> {
         let name = words.next().unwrap_or_default();
         let version = words.next().and_then(|it| it.strip_prefix('v')?.parse().ok());
         let (Some(version), Ok(depth)) = (version, depth.parse::<usize>()) else { continue };
+        let known = all.iter().position(|it| it.name == name && it.version == version);
+        let at = known.unwrap_or_else(|| {
+            let features = features.split([',', ' ']).map(str::to_owned).collect();
+            let (name, dependencies) = (name.to_owned(), Vec::new());
+            all.push(Package { name, version, features, dependencies, is_root: false });
+            all.len() - 1
+        });
         path.truncate(depth);
-        // The crate openssl is judged by its own users.
-        let is_unused = is_among("openssl openssl-sys", name)
-            && path.last().is_some_and(|user: &&str| is_among("native-tls openssl", user));
-        path.push(name);
-        let Some(direct) = path.get(1).map(|it| (*it).to_owned()) else { continue };
-        let features = features.split([',', ' ']).map(str::to_owned).collect();
-        let package = Package { name: name.into(), version, features, direct, is_unused };
-        match all.iter().position(|it| it.name == name && it.version == package.version) {
-            Some(at) if all[at].is_unused && !is_unused => all[at] = package,
-            Some(_) => {}
-            None => all.push(package),
+        match path.last() {
+            Some(user) => all[*user].dependencies.push(at),
+            None => all[at].is_root = true,
         }
+        path.push(at);
     }
     all
 }
@@ -142,43 +168,81 @@ pub(crate) fn is_native(packages: &[Package]) -> bool {
     has_tokio_with(packages, NATIVE_FEATURES) || packages.iter().any(|it| it.name == "async-io")
 }
 
-/// `is_unstable` if the project's settings pass `--cfg tokio_unstable`.
+/// Whether it gets edits, unless it is refused. `is_unstable` if the project passes `--cfg tokio_unstable`.
+pub(crate) fn is_adapted(packages: &[Package], is_unstable: bool) -> bool {
+    is_native(packages) && (!is_unstable || has_tokio_with(packages, "rt-multi-thread"))
+}
+
+/// The crates whose edits change their dependencies. [`decide`] needs the packages that result.
+pub(crate) fn overrides<'a>(
+    packages: &'a [Package],
+    adapters: &'a [Adapter],
+) -> Vec<(&'a Package, &'a Adapter)> {
+    let all = packages.iter().filter_map(|it| Some((it, it.adapter(adapters)?)));
+    all.filter(|(package, it)| it.is_override() && package.version >= it.version(0)).collect()
+}
+
+/// The crates that the roots use, each with the first of their dependencies that leads to it.
+fn used<'a>(
+    packages: &'a [Package],
+    adapters: &[Adapter],
+    names: Names<'_>,
+) -> BTreeMap<usize, &'a str> {
+    let roots = packages.iter().enumerate().filter(|it| it.1.is_root);
+    let mut rest = VecDeque::from_iter(roots.map(|(at, root)| (at, root.name.as_str())));
+    let mut found = BTreeMap::from_iter(rest.iter().copied());
+    while let Some((at, direct)) = rest.pop_front() {
+        let user = &packages[at];
+        let drops = user.adapter(adapters).map_or("", |it| &it.drops);
+        // Its own dependencies would only repeat the refusal.
+        for &next in user.dependencies.iter().filter(|_| user.obstacle().is_none()) {
+            let package = &packages[next];
+            let is_unused = package.obstacle().is_some()
+                && (is_among(drops, &package.name) || !names(user, package));
+            if !is_unused && !found.contains_key(&next) {
+                let direct = if user.is_root { package.name.as_str() } else { direct };
+                found.insert(next, direct);
+                rest.push_back((next, direct));
+            }
+        }
+    }
+    found
+}
+
+/// For a program that [`is_adapted`]. It fails with all that cannot work.
 pub(crate) fn decide<'a>(
     packages: &'a [Package],
     adapters: &'a [Adapter],
-    is_unstable: bool,
-) -> Result<Adapted<'a>> {
-    if !is_native(packages) || (is_unstable && !has_tokio_with(packages, "rt-multi-thread")) {
-        return Ok(None);
-    }
-    let adapter = |package: &Package| {
-        let found = adapters.iter().find(|it| it.name == package.name);
-        let found = found.filter(|it| !it.skips_newer || package.version <= it.version(1));
-        found.filter(|it| !it.skips_older || package.version >= it.version(0))
-    };
+    names: Names<'_>,
+) -> Result<Plan<'a>> {
+    let used = used(packages, adapters, names);
     let (mut reasons, mut fixes) = (Vec::new(), Vec::new());
-    for package in packages.iter().filter(|it| !it.is_unused) {
-        let Some((reason, fix)) = package.obstacle(adapter(package)) else { continue };
-        reasons.push(format!("{package} {reason}"));
-        let fix = fix.replace("DIRECT", &package.direct);
+    for (package, direct) in used.iter().map(|(at, direct)| (&packages[*at], *direct)) {
+        let Some((reason, fix)) = package.refusal(package.adapter(adapters)) else { continue };
+        let is_own = package.name == direct || package.name == "tokio";
+        let origin = if is_own { String::new() } else { format!(" (for {direct})") };
+        reasons.push(format!("{package}{origin} {reason}"));
+        let fix = fix.replace("DIRECT", direct);
         if !fixes.contains(&fix) {
             fixes.push(fix);
         }
     }
-    match (reasons.is_empty(), is_unstable) {
-        (true, _) => Ok(Some(packages.iter().filter_map(|it| Some((it, adapter(it)?))).collect())),
-        (false, true) => Ok(None),
-        (false, false) => Err(Error::new(reasons.join("; ")).hint(fixes.join("; "))),
+    if !reasons.is_empty() {
+        return Err(Error::new(reasons.join("; ")).hint(fixes.join("; ")));
     }
+    let (emptied, kept): (Vec<&Package>, Vec<&Package>) =
+        packages.iter().partition(|it| it.obstacle().is_some());
+    let edited = kept.iter().filter_map(|it| Some((*it, it.adapter(adapters)?))).collect();
+    Ok(Plan { edited, emptied, used: used.keys().map(|at| &packages[*at]).collect() })
 }
 
 /// The line that tells the user of the edits.
-pub(crate) fn describe(adapted: &[(&Package, &Adapter)], packages: &[Package]) -> String {
-    let parts = adapted.iter().map(|(Package { name, version, .. }, adapter)| {
+pub(crate) fn describe(plan: &Plan<'_>) -> String {
+    let parts = plan.edited.iter().map(|(Package { name, version, .. }, adapter)| {
         let doubt = if *version > adapter.version(1) { "; this version is untested" } else { "" };
         format!("{name} {version} ({}{doubt})", adapter.purpose)
     });
-    let has_sqlite = packages.iter().any(|it| it.name == "libsqlite3-sys");
+    let has_sqlite = plan.used.iter().any(|it| it.name == "libsqlite3-sys");
     let parts = Vec::from_iter(parts.chain(has_sqlite.then(|| "SQLite (locks)".to_owned())));
     format!("Adapting {} to WASI", parts.join(", "))
 }
@@ -204,22 +268,30 @@ pub(crate) fn add_env_file(facts: &Facts, compose: &mut Value) {
 
 impl std::fmt::Display for Package {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { name, version, direct, .. } = self;
-        write!(f, "{name} {version}")?;
-        if name == direct || name == "tokio" { Ok(()) } else { write!(f, " (for {direct})") }
+        write!(f, "{} {}", self.name, self.version)
     }
 }
 
 impl Package {
-    fn is(&self, requirement: &str) -> bool {
-        VersionReq::parse(requirement).is_ok_and(|it| it.matches(&self.version))
+    fn adapter<'a>(&self, adapters: &'a [Adapter]) -> Option<&'a Adapter> {
+        let is_below = |limit: &String| limit.parse().is_ok_and(|it: Version| self.version < it);
+        let has_any = |names: &String| self.features.iter().any(|it| is_among(names, it));
+        let mut all = adapters.iter().filter(|it| it.name == self.name);
+        all.find(|it| {
+            it.before.as_ref().is_none_or(is_below) && it.features.as_ref().is_none_or(has_any)
+        })
+        .filter(|it| !it.skips_older || self.version >= it.version(0))
+    }
+
+    fn obstacle(&self) -> Option<&'static [&'static str; 4]> {
+        let is = |versions| VersionReq::parse(versions).is_ok_and(|it| it.matches(&self.version));
+        OBSTACLES.iter().find(|it| it[0] == self.name && is(it[1]))
     }
 
     /// Why it cannot work, and the fix.
-    fn obstacle(&self, adapter: Option<&Adapter>) -> Option<(String, String)> {
+    fn refusal(&self, adapter: Option<&Adapter>) -> Option<(String, String)> {
         let Self { name, version, features, .. } = self;
-        if let Some([.., reason, fix]) = OBSTACLES.iter().find(|it| it[0] == name && self.is(it[1]))
-        {
+        if let Some([.., reason, fix]) = self.obstacle() {
             return Some(((*reason).to_owned(), (*fix).to_owned()));
         } else if name == "libsqlite3-sys" && !features.contains("bundled") {
             let fix = "run `cargo add libsqlite3-sys@VERSION --features bundled`";
@@ -231,7 +303,7 @@ impl Package {
         let fix = match is_compatible {
             // A lock file of that age also has other crates that predate WASI 0.2.
             true => "run `cargo update`",
-            false => "run `cargo update`, or use a newer DIRECT",
+            false => UPDATE,
         };
         Some((format!("is older than {oldest}, the first that Skep adapts"), fix.to_owned()))
     }
@@ -243,18 +315,20 @@ impl Adapter {
         self.versions[end].parse().unwrap_or_else(|_| Version::new(0, 0, 0))
     }
 
-    /// The new texts of the crate's files. `read` gives their present ones.
-    pub(crate) fn apply(
-        &self,
-        version: &Version,
-        read: &dyn Fn(&str) -> String,
-    ) -> Result<BTreeMap<&str, String>> {
-        let root = format!("{}\n#[allow(warnings)]\nmod skep;\n{}", read(ROOT), self.root);
-        let module = MODULES.iter().find(|it| it.0 == self.module).map_or("", |it| it.1);
-        let mut files = BTreeMap::from([(ROOT, root), ("src/skep.rs", module.to_owned())]);
+    pub(crate) fn is_override(&self) -> bool {
+        self.edits.iter().any(|it| it.file == CARGO)
+    }
+
+    /// Edits the text files of a crate, which are keyed by their paths in it.
+    pub(crate) fn apply(&self, version: &Version, files: &mut Texts) -> Result<()> {
         for Edit { file, find, replace, is_repeated } in &self.edits {
-            let text = files.entry(file.as_str()).or_insert_with(|| read(file));
-            let count = text.matches(find.as_str()).count();
+            let is_meant =
+                |path: &str| path == file || (file.ends_with('/') && path.starts_with(file));
+            let mut count = 0;
+            for (_, text) in files.iter_mut().filter(|it| is_meant(it.0)) {
+                count += text.matches(find.as_str()).count();
+                *text = text.replace(find.as_str(), replace);
+            }
             if count == 0 || (count > 1 && !is_repeated) {
                 let (name, newest, find) = (&self.name, &self.versions[1], find.trim());
                 return Err(Error::new(format!(
@@ -264,8 +338,13 @@ impl Adapter {
                     "run `cargo update {name}@{version} --precise {newest}`, or upgrade Skep"
                 )));
             }
-            *text = text.replace(find.as_str(), replace);
         }
-        Ok(files)
+        if let Some((_, module)) = MODULES.iter().find(|it| it.0 == self.module) {
+            let root = files.entry(ROOT.to_owned()).or_default();
+            *root += &format!("\n#[allow(warnings)]\nmod skep;\n{}", self.root);
+            let added = HOST.into_iter().chain([("src/skep.rs", *module)]);
+            files.extend(added.map(|(path, text)| (path.to_owned(), text.to_owned())));
+        }
+        Ok(())
     }
 }

@@ -5,8 +5,14 @@ const TOKIO: &str = "1|tokio v1.55.1|net,rt-multi-thread";
 /// The line for the user, the refusal with its fix, or nothing for a plain build.
 fn outcome(lines: &str, is_unstable: bool) -> String {
     let packages = parse_tree(&format!("0|app v0.1.0 (/a|b)|\n{}", lines.replace(" / ", "\n")));
-    match decide(&packages, &adapters().unwrap(), is_unstable) {
-        Ok(adapted) => adapted.map(|it| describe(&it, &packages)).unwrap_or_default(),
+    if !is_adapted(&packages, is_unstable) {
+        return String::new();
+    }
+    match decide(&packages, &adapters().unwrap(), &|user, _| user.name != "migration") {
+        Ok(plan) => {
+            let emptied = plan.emptied.iter().map(|it| format!(", without {}", it.name));
+            describe(&plan) + &String::from_iter(emptied)
+        }
         Err(error) => format!("{error}: {}", error.hint.as_deref().unwrap()),
     }
 }
@@ -21,19 +27,44 @@ fn only_a_program_that_would_not_run_otherwise_is_adapted() {
         ("1|a v1.0.0| / 2|tokio v1.55.1|net / 1|tokio v1.55.1|net (*)", false, adapted),
         ("1|tokio v1.55.1|net / 1|whoami v2.0.0|", false, adapted),
         ("1|tokio v1.55.1|net,rt", true, ""),
-        ("1|tokio v1.40.0|net,rt-multi-thread", true, ""),
+        ("1|tokio v1.55.1|net / 1|sqlx v0.8.6|_rt-tokio / 1|reqwest v0.13.0|", false, adapted),
         ("1|tokio v1.40.0|rt,sync,time / 1|openssl-sys v0.9.0|", false, ""),
     ] {
         assert_eq!(outcome(lines, is_unstable), expected, "{lines}");
     }
     assert_eq!(
         outcome("1|tokio v1.55.1|fs / 1|native-tls v0.2.18| / 2|openssl-sys v0.9.1|", false),
-        "Adapting tokio 1.55.1 (one thread, signals), native-tls 0.2.18 (the node's TLS) to WASI"
+        "Adapting tokio 1.55.1 (one thread, signals), native-tls 0.2.18 (the node's TLS) to WASI, \
+         without openssl-sys"
     );
     assert_eq!(
         outcome("1|tokio v1.999.0|fs / 1|libsqlite3-sys v0.30.1|bundled (*)", false),
         "Adapting tokio 1.999.0 (one thread, signals; this version is untested), SQLite (locks) to WASI"
     );
+}
+
+#[test]
+fn a_crate_that_cannot_work_is_emptied_only_if_nothing_uses_it() {
+    let unnamed = "1|migration v0.1.0 (/m)| / 2|async-std v1.13.0| / 3|async-io v2.0.0|";
+    let dropped = "1|hyper v0.14.32| / 2|socket2 v0.5.10|";
+    for (lines, expected) in [
+        (unnamed.to_owned(), "to WASI, without async-std, without async-io"),
+        (dropped.to_owned(), "hyper 0.14.32 (sockets, stopping) to WASI, without socket2"),
+        (format!("{unnamed} / 1|a v1.0.0| / 2|async-std v1.13.0| (*)"), "also for a"),
+        (format!("{dropped} / 1|a v1.0.0| / 2|socket2 v0.5.10|"), "use a newer a"),
+    ] {
+        let outcome = outcome(&format!("{TOKIO} / {lines}"), false);
+        assert!(outcome.ends_with(expected), "{outcome}");
+    }
+}
+
+#[test]
+fn only_an_edit_of_a_manifest_needs_an_override() {
+    let lines =
+        "0|app v0.1.0|\n1|tokio v1.55.1|net\n1|reqwest v0.12.9|\n1|sqlx v0.8.6|_rt-async-std";
+    let (packages, adapters) = (parse_tree(lines), adapters().unwrap());
+    let names = Vec::from_iter(overrides(&packages, &adapters).iter().map(|it| it.0.to_string()));
+    assert_eq!(names, ["reqwest 0.12.9", "sqlx 0.8.6"]);
 }
 
 #[test]
@@ -69,18 +100,23 @@ fn a_crate_that_cannot_work_is_named_with_its_fix() {
 fn each_edit_must_apply_exactly_once() {
     for adapter in adapters().unwrap() {
         let version = adapter.version(1);
-        assert!(Version::new(0, 0, 0) < adapter.version(0) && adapter.version(0) < version);
-        let source = |file: &str| {
-            let edits = adapter.edits.iter().filter(|it| it.file == file);
-            String::from_iter(edits.map(|it| format!("{}\n", it.find)))
+        assert!(Version::new(0, 0, 0) < adapter.version(0) && adapter.version(0) <= version);
+        assert!(adapter.before.iter().all(|it| version < Version::parse(it).unwrap()));
+        let apply = |count: usize| {
+            let mut files = Texts::new();
+            for Edit { file, find, .. } in &adapter.edits {
+                let path = if file.ends_with('/') { format!("{file}a.rs") } else { file.clone() };
+                *files.entry(path).or_default() += &format!("{find}\n").repeat(count);
+            }
+            adapter.apply(&version, &mut files).map(|()| files)
         };
-        let files = adapter.apply(&version, &source).unwrap();
-        assert!(adapter.edits.iter().all(|it| files[it.file.as_str()].contains(&it.replace)));
-        assert!(files[ROOT].contains("mod skep;"));
-        assert_eq!(files["src/skep.rs"].is_empty(), adapter.module.is_empty());
+        let files = apply(1).unwrap();
+        let text = String::from_iter(files.values().cloned());
+        assert!(adapter.edits.last().is_some_and(|it| text.contains(&it.replace)));
+        assert_eq!(files.contains_key("src/skep.rs"), !adapter.module.is_empty());
         let is_repeated = adapter.edits.iter().all(|it| it.is_repeated);
         for count in [0, 2].into_iter().filter(|count| *count == 0 || !is_repeated) {
-            let error = adapter.apply(&version, &|file| source(file).repeat(count)).unwrap_err();
+            let error = apply(count).unwrap_err();
             assert!(error.message.contains(&format!("{count} times")), "{error}");
         }
     }

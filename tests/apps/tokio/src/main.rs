@@ -103,10 +103,14 @@ async fn postgres(body: String) -> Reply {
 
 #[cfg(feature = "log")]
 async fn log(line: String) -> Reply {
+    use tracing_subscriber::layer::SubscriberExt;
     let directory = home::home_dir().expect("HOME is set");
     let file = tracing_appender::rolling::never(&directory, "log");
-    let (mut writer, guard) = tracing_appender::non_blocking(file);
-    std::io::Write::write_all(&mut writer, line.as_bytes())?;
+    let (writer, guard) = tracing_appender::non_blocking(file);
+    let name = hostname::get()?.display().to_string();
+    let layer = tracing_bunyan_formatter::BunyanFormattingLayer::new(name, writer);
+    let storage = tracing_subscriber::registry().with(tracing_bunyan_formatter::JsonStorageLayer);
+    tracing::subscriber::with_default(storage.with(layer), || tracing::info!("{line}"));
     drop(guard);
     Ok(std::fs::read_to_string(directory.join("log"))?)
 }

@@ -1,0 +1,1 @@
+//! The build script does the work.
