@@ -13,6 +13,8 @@ use std::time::Duration;
 use futures_intrusive::sync::{SharedSemaphore, SharedSemaphoreReleaser};
 use sqlx_core::rt;
 
+use crate::connection::ConnectionHandle;
+
 /// Takes the place of `std::thread::Builder`.
 pub(crate) struct Builder;
 
@@ -38,6 +40,18 @@ impl Builder {
     }
 }
 
+/// Ends a statement's results after the first error.
+pub(crate) fn until_error<T, E>(
+    mut results: impl Iterator<Item = Result<T, E>>,
+) -> impl Iterator<Item = Result<T, E>> {
+    let mut has_failed = false;
+    std::iter::from_fn(move || {
+        let result = if has_failed { None } else { results.next() }?;
+        has_failed = result.is_err();
+        Some(result)
+    })
+}
+
 /// One connection's place among those to its file.
 pub(crate) struct Turn {
     file: SharedSemaphore,
@@ -56,8 +70,9 @@ impl Turn {
     }
 
     /// Runs before the worker waits for a command.
-    pub(crate) fn pass(&mut self, transaction_depth: usize) {
-        if transaction_depth == 0 {
+    pub(crate) fn pass(&mut self, connection: &ConnectionHandle) {
+        // SAFETY: the connection is open, and the worker has it for itself.
+        if unsafe { libsqlite3_sys::sqlite3_get_autocommit(connection.as_ptr()) } != 0 {
             self.held = None;
         }
     }

@@ -182,6 +182,18 @@ pub mod signal {
             }
         }
 
+        impl From<i32> for SignalKind {
+            fn from(number: i32) -> Self {
+                Self(number)
+            }
+        }
+
+        impl From<SignalKind> for i32 {
+            fn from(kind: SignalKind) -> Self {
+                kind.0
+            }
+        }
+
         #[derive(Debug)]
         pub struct Signal {
             number: u64,

@@ -19,7 +19,7 @@ const WORLD: &str = "package skep:bindings;
     }
     package wasi:cli@0.2.0 { interface environment { initial-cwd: func() -> option<string>; } }";
 /// Several crates of one program have the bindings, and the linker would concatenate their sections.
-const TYPE_SECTION: &str = "#[cfg(target_arch = \"wasm32\")]\n#[unsafe(";
+const TYPE_SECTION: &str = "#[rustfmt::skip]\n#[cfg(target_arch = \"wasm32\")]\n#[unsafe(";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-env-changed=UPDATE_EXPECT");

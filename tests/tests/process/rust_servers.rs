@@ -53,9 +53,14 @@ fn build_copy(daemon: &Daemon, app: &str, features: &str, more: &str) -> Result<
     }
     let (_, manifest) = files.last_mut().expect("it is there");
     *manifest = manifest.replace("default = []", &format!("default = [{features}]")) + more;
-    write_files(&project, &files)?;
-    let locked = Command::new("cargo").arg("generate-lockfile").current_dir(&project).output()?;
-    ensure!(locked.status.success(), "{}", String::from_utf8_lossy(&locked.stderr));
+    // Where a range has several major versions, Cargo takes a locked one, or else the newest.
+    let pins = format!("package.name = 'pins'\n[workspace]\n[dependencies]\n{more}");
+    for manifest in [pins, manifest.clone()] {
+        write_files(&project, &files)?;
+        fs::write(project.join("Cargo.toml"), manifest)?;
+        let locked = Command::new("cargo").args(["update", "-w"]).current_dir(&project).output()?;
+        ensure!(locked.status.success(), "{}", String::from_utf8_lossy(&locked.stderr));
+    }
     files.push(("Cargo.lock".to_owned(), fs::read_to_string(project.join("Cargo.lock"))?));
     let built = build(daemon, &project)?;
     ensure!(built.code == 0, "{built:?}");
@@ -70,7 +75,7 @@ fn build_app(daemon: &Daemon, end: usize, features: &str) -> Result<()> {
     let mut pins = edited(end)?;
     pins.retain(|(name, version)| match name.as_str() {
         "hyper" => version.starts_with('1'),
-        name => !["redis", "reqwest", "sqlx", "sqlx-sqlite"].contains(&name),
+        name => !["jsonwebtoken", "redis", "reqwest", "sqlx", "sqlx-sqlite"].contains(&name),
     });
     // No target has these dependencies, so they only select versions.
     let mut more = "[target.'cfg(any())'.dependencies]\n".to_owned();
@@ -219,27 +224,27 @@ fn a_rust_server_works_with_earlier_generations_of_its_crates() -> Result<()> {
     let versions = |name: &str, end| -> Result<Vec<String>> {
         Ok(edited(end)?.into_iter().filter(|it| it.0 == name).map(|it| it.1).collect())
     };
-    for (round, (end, sqlx, runtime, features)) in [
-        (0, &versions("sqlx", 0)?[0], "async-std-rustls", ""),
-        (1, &versions("sqlx", 0)?[1], "async-std-native-tls", ""),
-        (1, &versions("sqlx-sqlite", 0)?[0], "async-std", "'sqlite'"),
-        (1, &versions("sqlx-sqlite", 1)?[0], "async-std", "'sqlite'"),
-    ]
-    .into_iter()
-    .enumerate()
-    {
+    let rounds = [
+        (&versions("sqlx", 0)?[0], "async-std-rustls", ""),
+        (&versions("sqlx", 0)?[1], "async-std-native-tls", "'sqlite'"),
+        (&"0.8.6".to_owned(), "async-std", "'sqlite'"),
+        (&versions("sqlx", 1)?[1], "async-std", "'sqlite'"),
+    ];
+    for (round, (sqlx, runtime, features)) in rounds.into_iter().enumerate() {
         let mut more = format!(
             "sqlx = {{ version = '={sqlx}', default-features = false, features = ['postgres', 'runtime-{runtime}'] }}\n"
         );
-        for name in ["hyper", "redis", "reqwest"] {
-            more += &format!("{name} = '={}'\n", versions(name, end)?[0]);
+        for name in ["hyper", "jsonwebtoken", "reqwest"] {
+            more += &format!("{name} = '={}'\n", versions(name, round.min(1))?[0]);
         }
+        more += &format!("redis = '={}'\n", versions("redis", round % 2)?[round / 2]);
         build_copy(&daemon, "tokio-older", features, &more)?;
         let port = serve(&daemon, &format!("web{round}"), "")?;
         assert_eq!(http::get(port, "/blocking")?.body, "42");
         assert_eq!(post(port, "/fetch", "http://localhost:3000")?, "hello");
         assert_eq!(post(port, "/postgres", &postgres.url(HOST))?, "42", "{sqlx}");
         assert_eq!(post(port, "/redis", &redis.url(HOST))?, "42");
+        assert_eq!(post(port, "/token", "ann")?, "ann");
         if !features.is_empty() {
             assert_eq!(post(port, "/sqlite", "sqlite:/tmp/a.db?mode=rwc")?, "200", "{sqlx}");
             assert_eq!(post(port, "/sqlite", "sqlite::memory:")?, "200", "{sqlx}");

@@ -1690,4 +1690,3 @@ mod _rt {
     }
     extern crate alloc as alloc_crate;
 }
-#[rustfmt::skip]

@@ -54,7 +54,7 @@ const USE_TOKIO: &str = "use tokio instead of async-std or smol, also for DIRECT
 const UPDATE: &str = "run `cargo update`, or use a newer DIRECT";
 /// A crate, its versions that cannot work, the reason and the fix. `DIRECT` is the project's own
 /// dependency that leads to it.
-static OBSTACLES: [[&str; 4]; 14] = [
+static OBSTACLES: [[&str; 4]; 15] = [
     ["actix-server", "*", THREADS, "use axum, or run the server outside Skep"],
     ["async-global-executor", "*", THREADS, USE_TOKIO],
     ["async-io", "*", THREADS, USE_TOKIO],
@@ -66,6 +66,7 @@ static OBSTACLES: [[&str; 4]; 14] = [
     ["openssl-sys", "*", NO_OPENSSL, "select rustls or native-tls, or replace DIRECT"],
     ["pq-sys", "*", "needs libpq", "use tokio-postgres, sqlx or diesel-async"],
     ["mysqlclient-sys", "*", "needs libmysqlclient", "use sqlx or diesel-async"],
+    ["reqwest", ">=0.13, <0.13.3", NO_SOCKETS, "run `cargo update`"],
     ["ring", "<0.17", "does not compile for WASI", UPDATE],
     ["socket2", "<0.6", NO_SOCKETS, UPDATE],
     ["tokio", "<1", NO_SOCKETS, "use a DIRECT that works with tokio 1"],
@@ -293,6 +294,9 @@ impl Package {
         let Self { name, version, features, .. } = self;
         if let Some([.., reason, fix]) = self.obstacle() {
             return Some(((*reason).to_owned(), (*fix).to_owned()));
+        } else if name == "sqlx-core" && features.contains("sqlite") {
+            // From 0.7 on, the driver is a crate of its own.
+            return Some((THREADS.to_owned(), "use sqlx 0.7 or later for SQLite".to_owned()));
         } else if name == "libsqlite3-sys" && !features.contains("bundled") {
             let fix = "run `cargo add libsqlite3-sys@VERSION --features bundled`";
             let fix = fix.replace("VERSION", &version.to_string());

@@ -27,7 +27,7 @@ fn only_a_program_that_would_not_run_otherwise_is_adapted() {
         ("1|a v1.0.0| / 2|tokio v1.55.1|net / 1|tokio v1.55.1|net (*)", false, adapted),
         ("1|tokio v1.55.1|net / 1|whoami v2.0.0|", false, adapted),
         ("1|tokio v1.55.1|net,rt", true, ""),
-        ("1|tokio v1.55.1|net / 1|sqlx v0.8.6|_rt-tokio / 1|reqwest v0.13.0|", false, adapted),
+        ("1|tokio v1.55.1|net / 1|sqlx v0.8.6|_rt-tokio / 1|reqwest v0.13.3|", false, adapted),
         ("1|tokio v1.40.0|rt,sync,time / 1|openssl-sys v0.9.0|", false, ""),
     ] {
         assert_eq!(outcome(lines, is_unstable), expected, "{lines}");
@@ -84,6 +84,12 @@ fn a_crate_that_cannot_work_is_named_with_its_fix() {
             "1|rumqttc v0.24.0| / 2|rustls-native-certs v0.7.3|",
             "rustls-native-certs 0.7.3 (for rumqttc) is older than 0.8.1, the first that Skep adapts: \
              run `cargo update`, or use a newer rumqttc",
+        ),
+        ("1|reqwest v0.13.2|", "reqwest 0.13.2 has no sockets for WASI: run `cargo update`"),
+        (
+            "1|sqlx v0.6.3| / 2|sqlx-core v0.6.3|sqlite",
+            "sqlx-core 0.6.3 (for sqlx) starts threads, which WASI lacks: \
+             use sqlx 0.7 or later for SQLite",
         ),
         (
             "1|libsqlite3-sys v0.30.1|default",

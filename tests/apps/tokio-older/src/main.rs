@@ -1,5 +1,7 @@
 //! A client's route takes its server's address as the request's body.
 
+use std::collections::BTreeMap;
+
 use axum::routing::{get, post};
 use axum::{Router, Server};
 
@@ -16,7 +18,8 @@ async fn main() {
         .route("/blocking", get(blocking))
         .route("/fetch", post(fetch))
         .route("/postgres", post(postgres))
-        .route("/redis", post(redis));
+        .route("/redis", post(redis))
+        .route("/token", post(async |subject| token(subject).map_err(text)));
     #[cfg(feature = "sqlite")]
     let app = app.route("/sqlite", post(async |url| sqlite(url).await.map_err(text)));
     Server::bind(&([0, 0, 0, 0], 3000).into()).serve(app.into_make_service()).await.unwrap();
@@ -42,12 +45,28 @@ async fn redis(url: String) -> Reply {
     redis::cmd("ECHO").arg("42").query(&mut connection).map_err(text)
 }
 
+/// Signs a token, and returns the subject that its verification yields.
+fn token(subject: String) -> jsonwebtoken::errors::Result<String> {
+    use jsonwebtoken::{DecodingKey, EncodingKey, Header, Validation};
+    let claims = BTreeMap::from([("sub".to_owned(), subject)]);
+    let token = jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(b"a"))?;
+    let mut validation = Validation::default();
+    validation.set_required_spec_claims(&["sub"]);
+    let verify = |key| {
+        let key = DecodingKey::from_secret(key);
+        jsonwebtoken::decode::<BTreeMap<String, String>>(&token, &key, &validation)
+    };
+    assert!(verify(b"b").is_err());
+    Ok(verify(b"a")?.claims["sub"].clone())
+}
+
 /// Counts the rows of writers that overlap. Each transaction stays open while other tasks run.
 #[cfg(feature = "sqlite")]
 async fn sqlite(url: String) -> Result<String, sqlx::Error> {
     const INSERT: &str = "INSERT INTO rows VALUES (1) RETURNING value";
     let pool = sqlx::SqlitePool::connect(&url).await?;
-    sqlx::query("CREATE TABLE rows (value)").execute(&pool).await?;
+    sqlx::query("CREATE TABLE rows (value NOT NULL)").execute(&pool).await?;
+    assert!(sqlx::query("INSERT INTO rows VALUES (NULL)").execute(&pool).await.is_err());
     let mut writers = tokio::task::JoinSet::new();
     for pool in std::iter::repeat_n(pool.clone(), 100) {
         writers.spawn(async move {
