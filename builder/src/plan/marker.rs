@@ -83,8 +83,13 @@ fn is_part(facts: &Facts, name: &str) -> bool {
 
 /// What to do about a directory in which no project was recognised.
 pub(super) fn hint(facts: &Facts, target: &str) -> String {
+    let has_go = facts.names("").iter().any(|name| name.ends_with(".go"));
     match find(facts) {
         Some(marker) if marker.ends_with(".wasm") => format!("name {marker} as the build context"),
+        _ if has_go && !facts.has_file("go.mod") => {
+            "a Go project needs a go.mod; create it with `go mod init NAME` and `go mod tidy`"
+                .to_owned()
+        }
         Some(_) if !target.is_empty() => {
             format!("the target `{target}` is not an entry point or a Dockerfile's stage")
         }

@@ -119,12 +119,21 @@ const GAPS: [Gap; 6] = [
     },
 ];
 
-/// It exits if it cannot watch its file. This is its package, its file, a text and what follows that.
-const VIPER: [&str; 4] = [
-    "github.com/spf13/viper",
-    "viper.go",
-    "func (v *Viper) WatchConfig() {",
-    r#" println("Viper cannot watch files in a task, so changed settings need a restart"); return"#,
+/// A package, a text in one of its files, and its replacement, in which `$0` is that text.
+const PACKAGE_EDITS: [[&str; 3]; 2] = [
+    // It exits if it cannot watch its file.
+    [
+        "github.com/spf13/viper",
+        "func (v *Viper) WatchConfig() {",
+        r#"$0 println("Viper cannot watch files in a task, so changed settings need a restart"); return"#,
+    ],
+    // 1.5.4 and 1.6.0 compile for WASI, but the code that uses them does not.
+    [
+        "github.com/fsnotify/fsnotify",
+        "type Watcher struct{}",
+        "type Watcher struct{ Events chan Event; Errors chan error }; \
+         func (*Watcher) WatchList() []string { return nil }",
+    ],
 ];
 
 /// A file with this call may find its project's directory from its own path.
@@ -172,13 +181,12 @@ impl Package {
     }
 
     /// The name and text of the file that it needs for WASI.
-    pub(crate) fn addition(&self, read: Read<'_>) -> Option<(&'static str, String)> {
-        let [viper, name, start, rest] = VIPER;
-        if self.import_path == viper {
-            let text = read(&self.dir.join(name));
-            return text
-                .contains(start)
-                .then(|| (name, text.replace(start, &[start, rest].concat())));
+    pub(crate) fn addition(&self, read: Read<'_>) -> Option<(&str, String)> {
+        for [_, old, new] in PACKAGE_EDITS.into_iter().filter(|it| it[0] == self.import_path) {
+            let mut files = self.go_files.iter().zip(self.texts(&self.go_files, read));
+            if let Some((name, text)) = files.find(|(_, text)| text.contains(old)) {
+                return Some((name, text.replace(old, &new.replace("$0", old))));
+            }
         }
         let Gap { signs, file, .. } = GAPS.into_iter().find(|it| it.package == self.import_path)?;
         let code = String::from_iter(self.texts(&self.go_files, read));
@@ -339,19 +347,23 @@ mod tests {
         for Gap { package, signs: (sign, cure), file } in GAPS {
             let added = |code: &[&str]| {
                 let list = packages(json!([{"ImportPath": package, "GoFiles": code}]));
-                list[0].addition(&read).map(|(name, _)| name)
+                list[0].addition(&read).map(|(name, _)| name == file.0)
             };
-            assert_eq!((added(&[sign]), added(&[])), (Some(file.0), None), "{package}");
+            assert_eq!((added(&[sign]), added(&[])), (Some(true), None), "{package}");
             assert_eq!(cure.and_then(|cure| added(&[sign, cure])), None, "{package}");
         }
     }
 
     #[test]
-    fn viper_says_that_it_cannot_watch_and_keeps_its_lines() {
-        let list = packages(json!([{"ImportPath": VIPER[0]}]));
-        let (_, text) = list[0].addition(&|_| format!("{}\n}}", VIPER[2])).unwrap();
-        assert!(text.contains("cannot watch") && text.ends_with("return\n}"), "{text}");
-        assert_eq!(text.lines().count(), 2);
+    fn a_packages_edit_finds_its_file_and_keeps_its_lines() {
+        let added = ["{ println(\"Viper cannot watch", "Events chan Event"];
+        for ([package, old, _], added) in PACKAGE_EDITS.into_iter().zip(added) {
+            let file = format!("{old}\nrest");
+            let list = packages(json!([{"ImportPath": package, "GoFiles": ["other", file]}]));
+            let (name, text) = list[0].addition(&read).unwrap();
+            assert!(name == file && text.contains(added), "{text}");
+            assert_eq!(Vec::from_iter(text.lines().skip(1)), ["rest"]);
+        }
     }
 
     #[test]

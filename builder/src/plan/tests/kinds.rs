@@ -158,6 +158,8 @@ fn the_hint_names_what_is_missing() {
     let facts = read(project("package.json>{}").path(), "");
     assert!(marker::hint(&facts, "").starts_with("there is package.json, but no entry point"));
     assert!(marker::hint(&facts, "production").starts_with("the target `production`"));
+    let facts = read(project("main.go>package main|Procfile>web: api").path(), "");
+    assert!(marker::hint(&facts, "").contains("`go mod init NAME`"));
 }
 
 #[test]
