@@ -45,8 +45,8 @@ declare module "skep:engine" {
     resolve(specifier: string, parent: string, attributes: Attributes): string;
     load(name: string, attributes: Attributes): Code;
     meta?(name: string, importMeta: any): void;
-    /** For a function's `toString`: the whole of the code whose text was cut off. */
-    source?(name: string): Uint8Array;
+    /** For a function's `toString`: a range of bytes of a text that was cut off. */
+    source?(name: string, start: number, length: number): Uint8Array | undefined;
   }): void;
   /** Throws if loading or linking fails. An error of evaluation rejects the promise, as handled. */
   export function evaluateModule(

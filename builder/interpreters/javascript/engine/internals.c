@@ -36,6 +36,7 @@ typedef volatile struct {
 typedef enum { UNHANDLED, THROWN, RETURNED, RETURNED_VALUE } Outcome;
 
 struct JSFunctionBytecode;
+struct JSString;
 static Outcome run_common_opcodes(Cursor *cursor);
 // Each inlined copy would enlarge the frame of `JS_CallInternal`, and so limit recursion.
 __attribute__((noinline)) static JSValue JS_ThrowTypeErrorAtom(JSContext *ctx, const char *format,
@@ -54,6 +55,18 @@ static JSValue import_meta(JSContext *ctx, JSModuleDef *module);
 static int declare_in_sandbox(JSContext *ctx, JSAtom name);
 static int zone_offset(double utc);
 static int zone_offset_of_local(double local);
+static void make_dense(JSContext *ctx, JSValueConst owner);
+static bool splice_dense(JSContext *ctx, JSValueConst owner, int64_t length, int64_t start,
+                         int64_t removed, int added, JSValueConst *items);
+static JSValue latin1_character(JSContext *ctx, uint8_t code);
+static JSValue find_compiled(JSContext *ctx, JSValueConst pattern, int flags);
+static void keep_compiled(JSContext *ctx, JSValueConst pattern, int flags, JSValueConst bytecode);
+static bool has_standard_exec(JSContext *ctx, JSValueConst regexp);
+static uint32_t next_separator(JSContext *ctx, JSValueConst splitter, struct JSString *text,
+                               uint32_t from);
+static JSValue standard_flags(JSContext *ctx, JSValueConst regexp);
+// In place of the number of arguments, it makes `exec` return `true` for a match.
+#define WITHOUT_RESULT -1
 
 // As in QuickJS's own build. The patch also leaves some functions unused.
 #pragma clang diagnostic push
@@ -68,6 +81,7 @@ static int zone_offset_of_local(double local);
 #include "objects.h"
 #include "collector.h"
 #include "opcodes.h"
+#include "builtins.h"
 #include "traces.h"
 
 #define DAY_MILLISECONDS 86400000.0
@@ -162,16 +176,17 @@ static size_t text_start(const uint8_t *bytes, size_t length) {
 static JSValue function_text(JSContext *ctx, JSFunctionBytecode *b) {
   if (b->source) return JS_NewStringLen(ctx, b->source + b->source_start, b->source_len);
   JSValue name = JS_AtomToString(ctx, b->filename);
-  JSValue whole = engine_hooks.reread ? engine_hooks.reread(ctx, name) : JS_UNDEFINED;
+  JSValue part = engine_hooks.reread
+                     ? engine_hooks.reread(ctx, name, b->source_start, b->source_len)
+                     : JS_UNDEFINED;
   JS_FreeValue(ctx, name);
-  if (JS_IsException(whole)) return whole;
+  if (JS_IsException(part)) return part;
   size_t length = 0;
-  const uint8_t *bytes = JS_IsUndefined(whole) ? NULL : JS_GetUint8Array(ctx, &length, whole);
-  size_t start = text_start(bytes, length);
-  JSValue text = start && (size_t)b->source_start + b->source_len <= length - start
-                     ? JS_NewStringLen(ctx, (char *)bytes + start + b->source_start, b->source_len)
+  const uint8_t *bytes = JS_IsUndefined(part) ? NULL : JS_GetUint8Array(ctx, &length, part);
+  JSValue text = bytes && length == (size_t)b->source_len
+                     ? JS_NewStringLen(ctx, (const char *)bytes, length)
                      : JS_ThrowTypeErrorAtom(ctx, "the text of %s is not available", b->filename);
-  JS_FreeValue(ctx, whole);
+  JS_FreeValue(ctx, part);
   return text;
 }
 

@@ -8,8 +8,8 @@
 typedef struct {
   // Fills `import.meta`. Returns -1 after an exception.
   int (*init_meta)(JSContext *ctx, JSValueConst name, JSValueConst meta);
-  // The whole result of `engine_compile` for a script that was read without its text.
-  JSValue (*reread)(JSContext *ctx, JSValueConst name);
+  // A range of the text of a script that was read without it, as a Uint8Array.
+  JSValue (*reread)(JSContext *ctx, JSValueConst name, int start, int length);
   // The milliseconds by which local time is ahead of UTC.
   int (*zone_offset)(double utc);
 } EngineHooks;

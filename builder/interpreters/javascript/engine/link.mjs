@@ -89,8 +89,8 @@ export function buildEngine(tools) {
   const own = (/** @type {string} */ file) =>
     compile(`engine/${file}`, file.endsWith(".c") ? headers : []);
   const core = [
-    compile("engine/internals.c", ["-isystem", quickjs]),
-    ...["dtoa", "libregexp", "libunicode"].map((name) => compile(`${quickjs}/${name}.c`)),
+    ...["internals", "patterns"].map((name) => compile(`engine/${name}.c`, ["-isystem", quickjs])),
+    ...["dtoa", "libunicode"].map((name) => compile(`${quickjs}/${name}.c`)),
   ];
   fs.mkdirSync("share", { recursive: true });
   fs.writeFileSync("share/compiler.wasm", link([...core, own("compiler.c")], LAYOUT));

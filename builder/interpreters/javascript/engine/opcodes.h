@@ -52,7 +52,7 @@ INLINE JSValue known_accessor(JSValue owner, JSProperty *property, int flags) {
 static no_inline JSValue search_value(JSContext *ctx, JSValue owner, JSAtom name) {
   JSObject *object = JS_VALUE_GET_OBJ(owner);
   if (unlikely(TAG(owner) != JS_TAG_OBJECT)) {
-    if (TAG(owner) != JS_TAG_STRING || __JS_AtomIsTaggedInt(name) || name == JS_ATOM_length)
+    if (!tag_is_string(TAG(owner)) || __JS_AtomIsTaggedInt(name) || name == JS_ATOM_length)
       return UNKNOWN;
     object = JS_VALUE_GET_OBJ(ctx->class_proto[JS_CLASS_STRING]);
   }
@@ -107,6 +107,8 @@ INLINE bool find_length(JSValue owner, JSValue *length) {
   if (TAG(owner) == JS_TAG_STRING) *length = js_int32(JS_VALUE_GET_STRING(owner)->len);
   else if (TAG(owner) == JS_TAG_OBJECT && JS_VALUE_GET_OBJ(owner)->class_id == JS_CLASS_ARRAY)
     *length = JS_VALUE_GET_OBJ(owner)->prop[0].u.value;
+  else if (TAG(owner) == JS_TAG_STRING_ROPE)
+    *length = js_int32(JS_VALUE_GET_STRING_ROPE(owner)->len);
   else return false;
   return true;
 }

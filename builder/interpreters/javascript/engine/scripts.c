@@ -91,9 +91,10 @@ static int init_meta(JSContext *ctx, JSValueConst name, JSValueConst meta) {
   return JS_IsException(result) ? -1 : 0;
 }
 
-static JSValue reread(UNUSED JSContext *ctx, JSValueConst name) {
-  JSValue whole = call_hook("source", 1, &name);
-  return JS_IsUninitialized(whole) ? JS_UNDEFINED : whole;
+static JSValue reread(JSContext *ctx, JSValueConst name, int start, int length) {
+  JSValueConst args[] = {name, JS_NewInt32(ctx, start), JS_NewInt32(ctx, length)};
+  JSValue part = call_hook("source", COUNT(args), args);
+  return JS_IsUninitialized(part) ? JS_UNDEFINED : part;
 }
 
 JSValue evaluate_script(JSContext *ctx, UNUSED JSValueConst self, UNUSED int argc,

@@ -13,7 +13,7 @@ import { runTicks } from "../host/ticks.js";
 import { refusals } from "../host/unsupported.js";
 import { isProvided, load } from "../node/modules.js";
 import { isData, Module, pathOf } from "./commonjs.js";
-import { withText } from "./image.js";
+import { readPart } from "./image.js";
 import { descriptionOf, find, fromSource, namesOf, take, wantedBy } from "./modules.js";
 import { directoryOf, home, joined } from "./paths.mjs";
 import { isPath } from "./resolve.mjs";
@@ -140,7 +140,7 @@ function describe(name, meta) {
   Object.defineProperty(meta, "commonJs", { value: commonJs });
 }
 
-setModuleHooks({ resolve, load: supply, meta: describe, source: withText });
+setModuleHooks({ resolve, load: supply, meta: describe, source: readPart });
 
 /** @param {string} specifier @returns {Promise<any>} its exports */
 async function importFromApp(specifier) {

@@ -165,16 +165,23 @@ class Archive {
   }
 
   /**
-   * @param {string} file @param {boolean} [withText] which only a function's `toString` needs
+   * Without its text, which only a function's `toString` needs.
+   * @param {string} file
    * @returns {{description: Description, code: Uint8Array} | undefined}
    */
-  get(file, withText) {
-    const [offset, header, bytecode, whole] = this.#find(file) ?? [];
+  get(file) {
+    const [offset, header, bytecode] = this.#find(file) ?? [];
     if (!header) return undefined;
-    const length = header + (withText ? whole : bytecode);
-    const bytes = readRange(this.descriptor, this.start + offset, length);
+    const bytes = readRange(this.descriptor, this.start + offset, header + bytecode);
     const description = JSON.parse(toUtf8(bytes.subarray(0, header)));
     return { description, code: bytes.subarray(header) };
+  }
+
+  /** @param {string} file @param {number} start @param {number} length in bytes */
+  text(file, start, length) {
+    const [offset, header, bytecode, whole] = this.#find(file) ?? [];
+    if (!header || bytecode + start + length > whole) return undefined;
+    return readRange(this.descriptor, this.start + offset + header + bytecode + start, length);
   }
 }
 
@@ -189,9 +196,12 @@ export function isEdited() {
   return own === null;
 }
 
-/** @param {string} file which has been loaded from its compiled code */
-export const withText = (file) =>
-  /** @type {Uint8Array} */ ((isPackaged(file) ? packaged : own)?.get(file, true)?.code);
+/**
+ * @param {string} file which has been loaded from its compiled code
+ * @param {number} start @param {number} length
+ */
+export const readPart = (file, start, length) =>
+  (isPackaged(file) ? packaged : own)?.text(file, start, length);
 
 /** What the build has compiled from `file`, unless that has changed since. @param {string} file */
 export function compiled(file) {

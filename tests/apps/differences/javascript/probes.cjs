@@ -10,6 +10,7 @@ process.nextTick(() => order.push("tick"));
 const probes = {
   "process.nextTick in a script": () => order,
   ...require("./bodies.cjs"),
+  ...require("./builtins.cjs"),
   ...require("./compression.cjs"),
   ...require("./crypto.cjs"),
   ...require("./engine.cjs"),
