@@ -12,6 +12,10 @@ import { attempt, bytesOf, coded, encoded, requireOneOf, wrongType } from "./val
 const materials = new WeakMap();
 /** @type {Record<string, string>} */
 const LABELS = { pkcs1: "RSA ", sec1: "EC ", pkcs8: "", spki: "" };
+/** An app has a few keys, and libraries such as jsonwebtoken pass one's text in every call. */
+const DECODED_MAX = 16;
+/** @type {Map<string, Key>} The first use of an RSA key costs as much as another signature. */
+const decoded = new Map();
 
 /** @param {any} object @returns {Key} */
 export function materialOf(object) {
@@ -175,6 +179,22 @@ function decode({ key, format = "pem", type, passphrase, encoding }, wanted) {
   });
 }
 
+/** @param {Record<string, any>} options @param {"public" | "private"} wanted @returns {Key} */
+function decodeOnce(options, wanted) {
+  const { key, format = "pem", passphrase, encoding } = options;
+  const isText = typeof key === "string" || key instanceof Buffer;
+  if (!isText || format !== "pem" || passphrase !== undefined || encoding !== undefined)
+    return decode(options, wanted);
+  const name = `${wanted} ${key}`;
+  let found = decoded.get(name);
+  if (!found) {
+    found = decode(options, wanted);
+    if (decoded.size === DECODED_MAX) decoded.clear();
+    decoded.set(name, found);
+  }
+  return found;
+}
+
 /** @param {Key} key @param {string} wanted */
 const wrongKey = (key, wanted) =>
   coded(
@@ -186,7 +206,7 @@ const wrongKey = (key, wanted) =>
 /** @param {any} input a key in any form, or options with `key` @param {"public" | "private"} wanted */
 export function asymmetricKey(input, wanted) {
   const options = input?.key === undefined ? { key: input } : input;
-  const key = materials.get(options.key) ?? decode(options, wanted);
+  const key = materials.get(options.key) ?? decodeOnce(options, wanted);
   if (key.type === wanted) return key;
   if (key.type === "private") return keys.publicOf(key);
   throw wrongKey(key, wanted);

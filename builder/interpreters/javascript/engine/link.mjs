@@ -32,7 +32,7 @@ const RUNTIME = ["runtime.c", "values.c", "imports.c", "streams.c", "tasks.c"];
 /** Each C file with `NATIVE_MODULE` adds a module. */
 const MODULES = [
   ...["scripts.c", "realms.c", "bytes.c", "compression.c", "sqlite.c", "vfs.c", "usage.c"],
-  ...["hashes.c", "hashes.zig", "keys.c", "curves.zig", "ciphers.c"],
+  ...["hashes.c", "hashes.zig", "keys.c", "primes.c", "curves.zig", "ciphers.c"],
 ];
 
 /**

@@ -56,7 +56,32 @@ function throughCipher(name, [keyLength, ivLength], tamper = (data) => data) {
 }
 const flipped = (data) => data.map((byte, at) => (at === data.length - 1 ? byte ^ 1 : byte));
 
+/** Operands with every bit set have the longest carries. @param {number} length in bytes */
+function raisesLikeBigInt(length) {
+  const [n, data] = [0xfd, 0xfb].map((last) => Buffer.alloc(length, 0xff).fill(last, length - 1));
+  const key = { kty: "RSA", n: n.toString("base64url"), e: "AQAB" };
+  const padding = crypto.constants.RSA_NO_PADDING;
+  const number = (it) => BigInt(`0x${it.toString("hex")}`);
+  let power = number(data);
+  for (let round = 0; round < 16; round++) power = power ** 2n % number(n);
+  const result = crypto.publicEncrypt({ key, format: "jwk", padding }, data);
+  return number(result) === (power * number(data)) % number(n);
+}
+
 module.exports = {
+  "RSA's arithmetic": () => [64, 65, 92, 128, 256, 260].map(raisesLikeBigInt),
+  "a key's text in each role"() {
+    const text = rsa().privateKey.export({ type: "pkcs8", format: "pem" });
+    const readers = [crypto.createPublicKey, crypto.createPrivateKey];
+    const types = [...readers, ...readers].map((read) => read(text).type);
+    const data = Buffer.from(text);
+    crypto.createPrivateKey(data);
+    try {
+      return crypto.createPrivateKey(data.fill(0));
+    } catch {
+      return types;
+    }
+  },
   "further hashes": () =>
     ["sha3-256", "sha512-256", "blake2b512", "blake2s256", "ripemd160", "RSA-SHA384"].map(
       (name) => [
