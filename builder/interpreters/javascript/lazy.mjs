@@ -21,7 +21,7 @@ const SCRIPTS = {
   DurationFormat: "@formatjs/intl-durationformat",
   ListFormat: "@formatjs/intl-listformat",
   Locale: "./intl/locale.js",
-  NumberFormat: "@formatjs/intl-numberformat",
+  NumberFormat: "./intl/numbers.js",
   PluralRules: "@formatjs/intl-pluralrules",
   RelativeTimeFormat: "@formatjs/intl-relativetimeformat",
   Segmenter: "./intl/segmenter.js",

@@ -1,4 +1,5 @@
-// The module `skep:bytes`: UTF-8 and Latin-1. QuickJS itself has Base64 and hexadecimal.
+// The module `skep:bytes`: UTF-8, UTF-16, Latin-1 and searching. QuickJS itself has Base64 and
+// hexadecimal.
 
 #include "native.h"
 #include "copies.h"
@@ -176,6 +177,45 @@ FUNCTION(to_latin1) {
   return bytes ? engine_new_latin1(ctx, bytes, length) : JS_EXCEPTION;
 }
 
+FUNCTION(from_utf16) {
+  JSValue string = JS_ToString(ctx, argv[0]);
+  if (JS_IsException(string)) return string;
+  size_t length;
+  bool is_wide;
+  const uint8_t *characters = engine_characters(string, &length, &is_wide);
+  uint16_t *units = allocate_data(ctx, (uint64_t)length * sizeof *units + 1);
+  if (units && is_wide) memcpy(units, characters, length * sizeof *units);
+  for (size_t at = 0; units && !is_wide && at < length; at++) units[at] = characters[at];
+  JS_FreeValue(ctx, string);
+  return units ? adopt_bytes(ctx, (uint8_t *)units, length * sizeof *units) : JS_EXCEPTION;
+}
+
+// WebAssembly needs no alignment.
+FUNCTION(to_utf16) {
+  size_t length;
+  const void *bytes = JS_GetUint8Array(ctx, &length, argv[0]);
+  return bytes ? JS_NewStringUTF16(ctx, bytes, length / 2) : JS_EXCEPTION;
+}
+
+FUNCTION(is_ascii) {
+  size_t length;
+  const uint8_t *bytes = JS_GetUint8Array(ctx, &length, argv[0]);
+  return bytes ? JS_NewBool(ctx, ascii_length(bytes, length) == length) : JS_EXCEPTION;
+}
+
+// search(bytes, wanted, start) -> the index of the first occurrence from `start` on, or -1
+FUNCTION(search) {
+  size_t length, size;
+  int start;
+  if (JS_ToInt32(ctx, &start, argv[2])) return JS_EXCEPTION;
+  const uint8_t *bytes = JS_GetUint8Array(ctx, &length, argv[0]);
+  const uint8_t *wanted = bytes ? JS_GetUint8Array(ctx, &size, argv[1]) : NULL;
+  if (!wanted) return JS_EXCEPTION;
+  const uint8_t *found =
+      (size_t)start <= length ? memmem(bytes + start, length - start, wanted, size) : NULL;
+  return JS_NewInt32(ctx, found ? found - bytes : -1);
+}
+
 // Whether `node:http` accepts a text as a header's value.
 FUNCTION(is_header_value) {
   JSValue string = JS_ToString(ctx, argv[0]);
@@ -197,6 +237,10 @@ static const JSCFunctionListEntry FUNCTIONS[] = {
     JS_CFUNC_DEF("putUtf8", 4, put_utf8),
     JS_CFUNC_DEF("fromLatin1", 1, from_latin1),
     JS_CFUNC_DEF("toLatin1", 1, to_latin1),
+    JS_CFUNC_DEF("fromUtf16", 1, from_utf16),
+    JS_CFUNC_DEF("toUtf16", 1, to_utf16),
+    JS_CFUNC_DEF("isAscii", 1, is_ascii),
+    JS_CFUNC_DEF("search", 3, search),
     JS_CFUNC_DEF("fromUtf8", 1, from_utf8),
     JS_CFUNC_DEF("toUtf8", 3, to_utf8),
     JS_CFUNC_DEF("isUtf8", 1, is_utf8),

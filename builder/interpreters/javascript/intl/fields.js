@@ -33,13 +33,15 @@ export function momentOf({ zone, calendar }, time) {
   const offset = zone.offsets[periodAt(zone, time)];
   const date = new Date(time + offset * 1000);
   const [year, H] = [date.getUTCFullYear(), date.getUTCHours()];
-  return {
-    ...{ time, offset, G: Number(year > 0), y: year > 0 ? year : 1 - year },
-    ...{ M: date.getUTCMonth(), d: date.getUTCDate(), E: date.getUTCDay(), a: Number(H > 11), H },
-    ...{ m: date.getUTCMinutes(), s: date.getUTCSeconds(), S: date.getUTCMilliseconds() },
-    ...(calendar.name === "buddhist" && { G: 0, y: year + 543 }),
-    ...(calendar.name === "persian" && persian(Math.floor(date.getTime() / DAY))),
+  // prettier-ignore
+  const moment = {
+    time, offset, G: Number(year > 0), y: year > 0 ? year : 1 - year,
+    M: date.getUTCMonth(), d: date.getUTCDate(), E: date.getUTCDay(), a: Number(H > 11), H,
+    m: date.getUTCMinutes(), s: date.getUTCSeconds(), S: date.getUTCMilliseconds(),
   };
+  if (calendar.name === "buddhist") return { ...moment, G: 0, y: year + 543 };
+  if (calendar.name !== "persian") return moment;
+  return { ...moment, ...persian(Math.floor(date.getTime() / DAY)) };
 }
 
 /** @param {Pick<Format, "digits">} format @param {number} value @param {number} width */

@@ -70,12 +70,15 @@ for (const name of [
 function formatter(kind, tags, options, create) {
   const isPlain = options === undefined || Object.getPrototypeOf(options) === Object.prototype;
   if (!isPlain || (tags !== undefined && typeof tags !== "string")) return create();
-  const key = tags === undefined && !options ? kind : kind + JSON.stringify([tags, options]);
-  if (!formatters.has(key)) {
+  let key = kind;
+  if (options) key += JSON.stringify([tags, options]);
+  else if (tags !== undefined) key += ` ${tags}`;
+  let found = formatters.get(key);
+  if (!found) {
     if (formatters.size === FORMATTERS_MAX) formatters.clear();
-    formatters.set(key, create());
+    formatters.set(key, (found = create()));
   }
-  return formatters.get(key);
+  return found;
 }
 
 for (const { prototype } of [Number, BigInt]) {

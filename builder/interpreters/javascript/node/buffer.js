@@ -1,6 +1,6 @@
 // `node:buffer`.
 
-import { copyPart, isUtf8 as isValid, putUtf8, toUtf8 } from "skep:bytes";
+import { copyPart, isAscii as hasAscii, isUtf8 as isValid, putUtf8, toUtf8 } from "skep:bytes";
 
 import { CHUNK_BYTES_MAX, search, toLatin1, utf8Length, view } from "../web/bytes.js";
 import { codecOf, CODECS } from "./encodings.js";
@@ -63,7 +63,7 @@ function bytesOf(data) {
 }
 
 /** @param {any} data */
-export const isAscii = (data) => bytesOf(data).every((byte) => byte < 128);
+export const isAscii = (data) => hasAscii(bytesOf(data));
 /** @param {any} data */
 export const isUtf8 = (data) => isValid(bytesOf(data));
 
@@ -218,6 +218,7 @@ function find(bytes, value, from, encoding, isForward) {
     wanted = part(wanted, 0, wanted.length - 1);
   }
   if (isForward) {
+    if (!isBytes(bytes)) bytes = view(bytes);
     let at = from > bytes.length ? -1 : search(bytes, wanted, Math.max(from - (from % step), 0));
     while (at >= 0 && at % step) at = search(bytes, wanted, at + 1);
     return at;

@@ -1,12 +1,11 @@
 // The encodings of `Buffer`.
 
+import { fromUtf16, toUtf16 } from "skep:bytes";
+
 import { fromLatin1, fromUtf8, toLatin1, toUtf8 } from "../web/bytes.js";
 import { coded } from "./errors.js";
 
 /** @typedef {{name: string, toBytes(text: string): Uint8Array, toText(bytes: Uint8Array): string}} Codec */
-
-/** Below the engine's limit for the arguments of a call. */
-const UNITS_MAX = 8192;
 
 /** Node accepts both alphabets, and skips other characters. @param {string} text */
 function fromBase64(text) {
@@ -27,22 +26,6 @@ function fromHex(text) {
     const digits = lowBytes(text);
     return Uint8Array.fromHex(digits.slice(0, digits.search(/[^\da-f]|$/i) & ~1));
   }
-}
-
-/** @param {string} text */
-function fromUtf16(text) {
-  const units = new Uint16Array(text.length);
-  for (let at = 0; at < text.length; at++) units[at] = text.charCodeAt(at);
-  return new Uint8Array(units.buffer);
-}
-
-/** @param {Uint8Array} bytes */
-function toUtf16(bytes) {
-  const units = new Uint16Array(new Uint8Array(bytes).buffer, 0, bytes.length >> 1);
-  let text = "";
-  for (let at = 0; at < units.length; at += UNITS_MAX)
-    text += Reflect.apply(String.fromCharCode, undefined, units.subarray(at, at + UNITS_MAX));
-  return text;
 }
 
 /** Node ignores a character's high byte, except in Unicode's encodings. @param {string} text */

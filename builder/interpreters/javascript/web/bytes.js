@@ -3,11 +3,10 @@
 
 import native from "skep:bytes";
 
-export { fromLatin1, fromUtf8, toLatin1, utf8Length } from "skep:bytes";
+export { fromLatin1, fromUtf8, search, toLatin1, utf8Length } from "skep:bytes";
 
 /** Large data is copied in pieces of this size, so that it is not in memory twice. */
 export const CHUNK_BYTES_MAX = 64 * 1024;
-const { indexOf } = Uint8Array.prototype;
 
 /** @param {Uint8Array} bytes @param {{fatal?: boolean}} [options] @returns {string} */
 export function toUtf8(bytes, options) {
@@ -44,14 +43,4 @@ export function concat(chunks) {
     offset += chunk.length;
   }
   return all;
-}
-
-/** @param {Uint8Array} bytes @param {Uint8Array} wanted not empty @param {number} start */
-export function search(bytes, wanted, start) {
-  for (let at = start; (at = indexOf.call(bytes, wanted[0], at)) >= 0; at++) {
-    let same = 1;
-    while (same < wanted.length && bytes[at + same] === wanted[same]) same++;
-    if (same === wanted.length) return at;
-  }
-  return -1;
 }

@@ -1,5 +1,6 @@
 // `TextEncoder` and `TextDecoder`, with native speed for UTF-8.
 
+import { putUtf8 } from "skep:bytes";
 import * as portable from "std:text-encoding";
 
 import { script } from "../host/lazy.js";
@@ -11,6 +12,13 @@ const EMPTY = new Uint8Array();
 export class TextEncoder extends portable.TextEncoder {
   encode(text = "") {
     return fromUtf8(`${text}`);
+  }
+
+  /** The library's loop finds where a text that does not fit ends. @param {string} text @param {Uint8Array} target */
+  encodeInto(text, target) {
+    const whole = `${text}`;
+    const written = putUtf8(target, 0, undefined, whole);
+    return written < 0 ? super.encodeInto(whole, target) : { read: whole.length, written };
   }
 }
 

@@ -11,6 +11,18 @@ const DATES = [
   { minute: "2-digit", second: "2-digit", fractionalSecondDigits: 2 },
 ];
 const NUMBERS = [{}, { style: "percent" }, { style: "currency", currency: "EUR" }];
+const DIGITS = [
+  ...NUMBERS,
+  { maximumFractionDigits: 0, signDisplay: "exceptZero" },
+  { minimumFractionDigits: 1, maximumFractionDigits: 2, minimumIntegerDigits: 3 },
+  { style: "currency", currency: "EUR", currencyDisplay: "name", maximumFractionDigits: 0 },
+  { maximumSignificantDigits: 2 },
+];
+// The second of each pair takes the layout of the first.
+const AMOUNTS = [
+  ...[0, 0.0004, -0, -0.0004, 1, 2, -0.4, -0.6, 1.005, 7.125, 1000, 999.9996, 12345.5, 98765.1],
+  ...[123456789012.345, 999999999999.999, 1e15 + 2, 1.2345e21, 5e-7, NaN, -Infinity, 12n, "3.5"],
+];
 const LETTERS = "a A ä å z ö o ß ss st ch cz h ı i ł l m ñ nz я α 中 啊 あ 한 a10 a2".split(" ");
 
 const date = (locale, options) => new Intl.DateTimeFormat(locale, { timeZone: "UTC", ...options });
@@ -32,6 +44,10 @@ module.exports = {
     ["de-US", "zh-TW", "xx", "iw", "en-u-nu-deva"].map((it) => date(it).resolvedOptions().locale),
   numbers: () =>
     LOCALES.map((it) => NUMBERS.map((options) => (-12345.675).toLocaleString(it, options))),
+  "numbers with the same digits and signs": () =>
+    ["en-IN", "es", "fr"].flatMap((locale) =>
+      DIGITS.map((options) => AMOUNTS.map(new Intl.NumberFormat(locale, options).format).join("|")),
+    ),
   "units and compact numbers": () =>
     [{ notation: "compact" }, { style: "unit", unit: "megabyte", unitDisplay: "long" }].map((it) =>
       Intl.NumberFormat("en", it).format(1234567),

@@ -114,6 +114,24 @@ module.exports = {
       return table(body, [undefined, -0, 1, 2 ** 53], ["hex", "ucs2", null]);
     }),
   ],
+  "native searches and encodings": () => [
+    table(
+      "return Buffer.from('ab\\r\\n\\r\\n--é\\r\\n--éx').indexOf(a, b)",
+      ["a", "\r\n", "\n--", "--é", "\r\n--éx", "xy"],
+      [0, 1, 5, 15, 16, 17, -3, -99, 2 ** 32],
+    ),
+    table(
+      "return JSON.stringify(Buffer.from(a, 'utf16le').toString('utf16le', b))",
+      ["", "aé", "€😀\ud83d"],
+      [0, 1, 2],
+    ),
+    table(
+      "const it = new Uint8Array(b); return JSON.stringify([new TextEncoder().encodeInto(a, it), it])",
+      ["", "aé", "€😀\ud83d"],
+      [0, 2, 3, 9, 10],
+    ),
+    ["", "12345678a", "12345678é"].map((it) => require("node:buffer").isAscii(Buffer.from(it))),
+  ],
   "Buffer.inspect": () => Object.assign(Buffer.of(1), { name: "a" }),
   "Buffer.subarray"() {
     const memory = new ArrayBuffer(2, { maxByteLength: 4 });
