@@ -2,6 +2,7 @@
 
 import { script } from "./host/lazy.js";
 import { fillRandom, RANDOM_BYTES_MAX } from "./host/random.js";
+import "./host/streams.js";
 import { functions as timers } from "./host/timers.js";
 import { Blob, Buffer, File } from "./node/buffer.js";
 import { view } from "./web/bytes.js";
@@ -35,7 +36,7 @@ class Crypto {
   }
 }
 
-Object.defineProperty(globalThis, "wit", { enumerable: false, writable: true });
+Reflect.deleteProperty(globalThis, "InternalError");
 define({ ...timers, Blob, Buffer, File, global: globalThis, self: globalThis });
 define({
   navigator: { userAgent: "Skep", hardwareConcurrency: 1 },

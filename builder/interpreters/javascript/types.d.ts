@@ -108,7 +108,6 @@ declare module "skep:tasks" {
 
 /** The name of the script that lazy.mjs builds. */
 declare const INTL_SERVICE: string;
-declare const wit: { Stream: any; Future: any };
 
 interface Uint8ArrayConstructor {
   fromBase64(text: string): Uint8Array;

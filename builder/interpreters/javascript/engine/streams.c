@@ -184,7 +184,7 @@ static const JSCFunctionListEntry END_METHODS[KINDS][4] = {
     [FUTURE_WRITER] = METHODS("write", write_future, "cancelWrite"),
 };
 
-// The shim of componentize-qjs calls these in `wit.Stream` and `wit.Future`.
+// For host/streams.js, under the names that the shim of componentize-qjs expects.
 static const JSCFunctionListEntry FACTORIES[] = {
     JS_CFUNC_MAGIC_DEF("makeStream", 1, new_pair, STREAM_READER),
     JS_CFUNC_MAGIC_DEF("makeFuture", 1, new_pair, FUTURE_READER),

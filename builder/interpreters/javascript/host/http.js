@@ -1,12 +1,11 @@
 // Messages of `wasi:http`, for both the Fetch API and `node:http`.
 
-/* global wit */
-
 import host from "skep:interpreter/process@0.1.0";
 import client from "wasi:http/client@0.3.0";
 import types from "wasi:http/types@0.3.0";
 
 import { CHUNK_BYTES_MAX, fromLatin1, pieces, toLatin1 } from "../web/bytes.js";
+import { newFuture, newStream } from "./streams.js";
 import { park } from "./tasks.js";
 import { hold } from "./timers.js";
 
@@ -151,7 +150,7 @@ export class Incoming {
   }
 
   #open() {
-    const result = wit.Future(wit.Future.RESULT_VOID_WASI_HTTP_TYPES_0_3_0_ERROR_CODE);
+    const result = newFuture("RESULT_VOID_WASI_HTTP_TYPES_0_3_0_ERROR_CODE");
     const [stream, trailers] = this.#type.consumeBody(this.#message, result.readable);
     return { stream, trailers, result: result.writable };
   }
@@ -251,8 +250,9 @@ function create(type, headers, body, exchange) {
     list.push([name, fromLatin1(value)]);
   }
   const fields = types.Fields.fromList(list);
-  const stream = body && wit.Stream(wit.Stream.U8);
-  const trailers = wit.Future(wit.Future.RESULT_OPTION_OTHER_ERROR_CODE);
+  /** @type {any} It exists if there is a body. */
+  const stream = body && newStream("U8");
+  const trailers = newFuture("RESULT_OPTION_OTHER_ERROR_CODE");
   const { 0: message, 1: sent } =
     type === types.Request
       ? type.new(fields, stream && stream.readable, trailers.readable, null)

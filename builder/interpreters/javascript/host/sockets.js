@@ -1,12 +1,11 @@
 // TCP connections, listeners and name lookups of `wasi:sockets`, with Node's errors.
 
-/* global wit */
-
 import { canonicalIpv6, parseIp } from "std:net/ip";
 import names from "wasi:sockets/ip-name-lookup@0.3.0";
 import types from "wasi:sockets/types@0.3.0";
 
 import { CHUNK_BYTES_MAX } from "../web/bytes.js";
+import { newStream } from "./streams.js";
 import { park } from "./tasks.js";
 import { hold } from "./timers.js";
 
@@ -178,7 +177,7 @@ export class Connection extends Resource {
     [this.local, this.remote] = [tcp.getLocalAddress(), tcp.getRemoteAddress()].map(toEndpoint);
     tcp.setSendBufferSize(SEND_BUFFER_BYTES);
     // Each `stream<u8>` of the world is a type of its own, and this is the one of `send`.
-    const { readable, writable: output } = wit.Stream(wit.Stream.U8_2);
+    const { readable, writable: output } = newStream("U8_2");
     tcp.send(readable).drop();
     const [input, ending] = tcp.receive();
     Object.assign(this.handles, { input, ending, output });

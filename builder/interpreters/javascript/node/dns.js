@@ -1,10 +1,11 @@
 // `node:dns`. The host resolves names to addresses, and offers no other record.
 
 import { isIP } from "std:net/ip";
-import * as constants from "unenv/node/internal/dns/constants";
+import * as library from "unenv/node/internal/dns/constants";
 
 import { resolve } from "../host/sockets.js";
 
+const { ADDRCONFIG, ALL, V4MAPPED, ...codes } = library;
 const UNSUPPORTED =
   `getServers lookupService resolveAny resolveCaa resolveCname resolveMx resolveNaptr
   resolveNs resolvePtr resolveSoa resolveSrv resolveTlsa resolveTxt reverse setServers`.split(
@@ -99,7 +100,7 @@ function moduleOf(style) {
   class Resolver {}
   Object.assign(Resolver.prototype, methods);
   return {
-    ...constants,
+    ...codes,
     ...methods,
     Resolver,
     getDefaultResultOrder: () => defaultOrder,
@@ -113,6 +114,7 @@ function moduleOf(style) {
 
 export default {
   ...moduleOf(withCallback),
+  ...{ ADDRCONFIG, ALL, V4MAPPED },
   lookup: withCallback(lookup, (it) => (Array.isArray(it) ? [it] : [it.address, it.family])),
   promises: { ...moduleOf((query) => query), lookup },
 };

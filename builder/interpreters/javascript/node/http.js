@@ -9,11 +9,19 @@ import { callable } from "./legacy.js";
 import { IncomingMessage, OutgoingMessage, validateValue, validName } from "./messages.js";
 import { SecureServer, Server, ServerResponse } from "./server.js";
 
-const MESSAGES = {
+/** What `node:https` lacks. */
+const ONLY_HTTP = {
+  METHODS: [...new Set([...METHODS, "QUERY"])].sort(),
+  STATUS_CODES,
+  maxHeaderSize: HEAD_BYTES_MAX,
   ClientRequest: callable(ClientRequest, "ClientRequest"),
   IncomingMessage: callable(IncomingMessage, "IncomingMessage"),
   OutgoingMessage: callable(OutgoingMessage, "OutgoingMessage"),
   ServerResponse: callable(ServerResponse, "ServerResponse"),
+  validateHeaderName: (/** @type {string} */ name, label = "Header name") =>
+    void validName(name, label),
+  validateHeaderValue: (/** @type {string} */ name, /** @type {unknown} */ value) =>
+    validateValue(name, value),
 };
 const PROTOCOLS = {
   "http:": { Agent: callable(Agent, "Agent"), Server: callable(Server, "Server") },
@@ -30,15 +38,11 @@ export function httpModule(protocol) {
     return new ClientRequest({ ...defaults, ...options }, listener);
   }
   const exported = {
-    METHODS: [...new Set([...METHODS, "QUERY"])].sort(),
-    ...{ STATUS_CODES, maxHeaderSize: HEAD_BYTES_MAX, ...MESSAGES, ...classes, request },
+    ...(protocol === "http:" && ONLY_HTTP),
+    ...{ ...classes, request },
     globalAgent: new classes.Agent({ keepAlive: true, timeout: 5000 }),
     createServer: (/** @type {any[]} */ ...args) => new classes.Server(...args),
     get: (/** @type {unknown[]} */ ...args) => request(...args).end(),
-    validateHeaderName: (/** @type {string} */ name, label = "Header name") =>
-      void validName(name, label),
-    validateHeaderValue: (/** @type {string} */ name, /** @type {unknown} */ value) =>
-      validateValue(name, value),
   };
   return exported;
 }

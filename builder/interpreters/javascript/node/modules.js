@@ -12,6 +12,10 @@ const ONE_THREAD = "a task has one thread, so add replicas or another service";
 /** @param {string} module @param {string[]} names */
 const partOf = (module, names) => Object.fromEntries(names.map((it) => [it, load(module)[it]]));
 
+/** Leaves out what a library has beyond Node.js. @param {object} module @param {RegExp} names */
+const without = (module, names) =>
+  Object.fromEntries(Object.entries(module).filter(([name]) => !names.test(name)));
+
 /** @type {Record<string, () => any>} */
 export const MODULES = {
   skep() {
@@ -66,7 +70,8 @@ export const MODULES = {
   buffer: () => ({ ...require("./buffer.js") }),
   console: () => console,
   crypto: () => require("./crypto.js").default,
-  diagnostics_channel: () => require("std:diagnostics-channel").default,
+  diagnostics_channel: () =>
+    without(require("std:diagnostics-channel").default, /^TracingChannel$/),
   events: () => require("./events.js"),
   fs: () => require("./fs.js").default,
   "fs/promises": () => load("fs").promises,
@@ -83,7 +88,7 @@ export const MODULES = {
   "readline/promises": () => load("readline").promises,
   sqlite: () => require("./sqlite.js").default,
   stream: () => require("./stream.js").default,
-  "stream/consumers": () => require("std:stream/consumers"),
+  "stream/consumers": () => without(require("std:stream/consumers"), /^default$/),
   "stream/promises": () => load("stream").promises,
   "stream/web": () => ({ ...require("web-streams-polyfill"), ...require("../web/transforms.js") }),
   string_decoder: () => require("std:string-decoder").default,
@@ -106,7 +111,7 @@ export const MODULES = {
         ONE_THREAD,
       ),
     ),
-  constants: () => require("unenv/node/constants").default,
+  constants: () => without(require("unenv/node/constants").default, /^EXTENSIONLESS_/),
   dgram: () => refusals("dgram", ["Socket", "createSocket"]),
   dns: () => require("./dns.js").default,
   "dns/promises": () => load("dns").promises,

@@ -117,7 +117,7 @@ let stdin;
 const overrides = {
   ...ofProcess,
   ...{ emitWarning, getActiveResourcesInfo, umask },
-  ...{ throwDeprecation: false, traceDeprecation: false, _exiting: false },
+  _exiting: false,
   config: { target_defaults: { default_configuration: "Release" }, variables: {} },
   features: {
     inspector: false,
@@ -199,6 +199,11 @@ const overrides = {
     exit((exitCode ?? 0) & 255);
   },
 };
+// Node.js has these only with certain flags, or as another process's child. Programs test for them.
+const CONDITIONAL = `_channel _disconnect _handleQueue _pendingMessage _send assert channel connected
+  disconnect permission send throwDeprecation traceDeprecation`;
+for (const name of CONDITIONAL.split(/\s+/))
+  for (const owner of [process, Process.prototype]) Reflect.deleteProperty(owner, name);
 Object.defineProperties(process, Object.getOwnPropertyDescriptors(overrides));
 Object.defineProperty(process, Symbol.toStringTag, { value: "process" });
 // Programs remove this listener to silence warnings.

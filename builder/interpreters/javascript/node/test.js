@@ -26,4 +26,7 @@ process.on("beforeExit", () => {
   });
 });
 
+// Node.js 24 lacks it.
+Reflect.deleteProperty(harness.module, "getTestContext");
+
 export default harness.module;

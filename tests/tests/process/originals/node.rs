@@ -1,9 +1,20 @@
-//! Popular JavaScript libraries beside Node.js without its JIT compiler.
+//! Popular JavaScript libraries beside Node.js without its JIT compiler, and the stand-ins' names.
 
-use anyhow::Result;
+use std::collections::BTreeSet;
+
+use anyhow::{Result, ensure};
+use skep_tests::Daemon;
 
 use super::conda;
 use super::jobs::{Project, compare};
+use crate::differences::build_probes;
+use crate::source_apps::shell;
+
+/// Workers expect these, and their interpreter is the same.
+const WEB_GLOBALS: [&str; 2] = ["reportError", "self"];
+/// The types of `util.isBoolean` and its like, which packages for Node.js 22 and older call.
+const OLD_CHECKS: &str = "Boolean Buffer Date Error Function Null NullOrUndefined Number Object \
+                          Primitive RegExp String Symbol Undefined";
 
 #[test]
 #[ignore = "installs Node.js and many packages; `cargo xtask soak originals` runs it"]
@@ -16,4 +27,21 @@ fn library_jobs_give_the_originals_output_at_a_cost_that_grows_alike() -> Result
         tools: conda::node()?,
         install: "npm ci --ignore-scripts --no-audit --no-fund",
     })
+}
+
+#[test]
+#[ignore = "installs Node.js; `cargo xtask soak originals` runs it"]
+fn a_stand_in_has_only_the_names_of_its_original_on_linux() -> Result<()> {
+    let (daemon, tools) = (Daemon::start_swarm()?, conda::node()?);
+    build_probes(&daemon, "JavaScript", "names.cjs")?;
+    let expected = shell(&daemon, &format!("'{}'/node probes/names.cjs", tools.display()))?;
+    let actual = shell(&daemon, "skep run --rm probes:1 node names.cjs")?;
+    let (expected, actual) =
+        (BTreeSet::from_iter(expected.lines()), BTreeSet::from_iter(actual.lines()));
+    ensure!(actual.contains("fs.readFileSync"), "the modules' names are missing: {actual:?}");
+    let old = |kind| ["sys", "util"].map(|module| format!("{module}.is{kind}"));
+    let kept = OLD_CHECKS.split(' ').flat_map(old).chain(WEB_GLOBALS.map(String::from));
+    let further = actual.difference(&expected).copied().map(String::from);
+    assert_eq!(BTreeSet::from_iter(further), BTreeSet::from_iter(kept));
+    Ok(())
 }
