@@ -219,6 +219,7 @@ PROBES = {
     "mmap": with_file(live_buffer),
     "large reads and writes": with_file(large_calls),
     "devices": devices,
+    "printing more than the host takes in one call": lambda: "a" * 200_000,
     "importing every module": every_module,
     "imports without a use": unused_imports,
     "names that Linux lacks": foreign_names,

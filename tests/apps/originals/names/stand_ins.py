@@ -33,4 +33,4 @@ def extras(modules):
 
 
 warnings.simplefilter("ignore")
-print("\n".join(extras(json.load(sys.stdin))) if sys.argv[1:] == ["compare"] else json.dumps(dict(on_skep()), indent=0))
+print("\n".join(extras(json.load(sys.stdin))) if sys.argv[1:] == ["compare"] else json.dumps(dict(on_skep())))

@@ -47,6 +47,16 @@ def pwrite(fd: int, data: Any, offset: int, /) -> int:
     return move_all(fd, data, lambda part, done: native_pwrite(fd, part, offset + done))
 
 
+def write_output(raw: io.FileIO, data: Any, /) -> int | None:
+    """`write` of standard output and error. They have no buffer, and a text stream ignores a short write."""
+    done = io.FileIO.write(raw, data)
+    if done and done < memoryview(data).nbytes:
+        with memoryview(data) as view, view.cast("B") as whole:
+            while done < len(whole) and (count := io.FileIO.write(raw, whole[done:])):
+                done += count
+    return done
+
+
 class FileIO(io.FileIO):
     """For `open` without buffering. A buffer repeats the calls itself."""
 
