@@ -2,11 +2,16 @@
 
 import importlib
 import json
+import re
 import sys
 import warnings
 
 # These have any name on Skep. The first are programs, and conda-forge's CPython lacks the last two.
 UNLISTED = {"antigravity", "ensurepip", "idlelib", "pydoc_data", "test", "this", "turtledemo", "dbm.gnu", "dbm.ndbm"}
+# A private module, a name of older versions, and submodules that the original imports later.
+KEPT = {"_ios_support", *(f"MySQLdb.{it}" for it in ("escape_string", "connections", "converters", "cursors"))}
+# CPython takes these from the C library. Linux has newer TCP options than conda-forge's headers.
+CONSTANTS = re.compile(r"_?socket\.TCP_\w+|(os|posix)\.O_(EXEC|SEARCH|TTY_INIT)|[\w.]+\.ENOTCAPABLE")
 
 
 def on_skep():
@@ -22,14 +27,15 @@ def on_skep():
 
 def extras(modules):
     for name, names in modules.items():
-        if name in UNLISTED:
+        if name in UNLISTED | KEPT:
             continue
         try:
             module = importlib.import_module(name)
         except ImportError:
             yield f"{name} does not exist"
             continue
-        yield from (f"{name}.{it}" for it in names if not hasattr(module, it) and f"{name}.{it}" not in modules)
+        further = (f"{name}.{it}" for it in names if not hasattr(module, it))
+        yield from (it for it in further if it not in modules and it not in KEPT and not CONSTANTS.fullmatch(it))
 
 
 warnings.simplefilter("ignore")
