@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_intrusive::sync::{SharedSemaphore, SharedSemaphoreReleaser};
 use sqlx_core::rt;
 
-use crate::connection::ConnectionHandle;
+use crate::connection::ConnectionState;
 
 /// Takes the place of `std::thread::Builder`.
 pub(crate) struct Builder;
@@ -39,6 +39,28 @@ impl Builder {
         Ok(())
     }
 }
+
+/// Older versions have the depth of transactions in a field of the connection, and newer ones in a
+/// method of the worker's shared state. This and `NoSharedDepth` give 0 for the one that is absent.
+pub(crate) struct NoDepth {
+    pub(crate) transaction_depth: usize,
+}
+
+impl std::ops::Deref for ConnectionState {
+    type Target = NoDepth;
+
+    fn deref(&self) -> &NoDepth {
+        &NoDepth { transaction_depth: 0 }
+    }
+}
+
+pub(crate) trait NoSharedDepth {
+    fn get_transaction_depth(&self) -> usize {
+        0
+    }
+}
+
+impl<T> NoSharedDepth for T {}
 
 /// Ends a statement's results after the first error.
 pub(crate) fn until_error<T, E>(
@@ -70,9 +92,8 @@ impl Turn {
     }
 
     /// Runs before the worker waits for a command.
-    pub(crate) fn pass(&mut self, connection: &ConnectionHandle) {
-        // SAFETY: the connection is open, and the worker has it for itself.
-        if unsafe { libsqlite3_sys::sqlite3_get_autocommit(connection.as_ptr()) } != 0 {
+    pub(crate) fn pass(&mut self, transaction_depth: usize) {
+        if transaction_depth == 0 {
             self.held = None;
         }
     }
