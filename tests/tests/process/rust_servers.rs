@@ -15,7 +15,7 @@ use crate::pages::{LIMIT, with_tools, write_files};
 use crate::tls::issue_certificates;
 
 const HOST: &str = "host.docker.internal";
-const ALL: &str = "'clients', 'log', 'sqlite', 'tls'";
+const ALL: &str = "'clients', 'inherited', 'log', 'sqlite', 'tls'";
 const KILLS: usize = 100;
 const DOCKERFILE: &str = "FROM rust:1 AS build\nWORKDIR /src\nCOPY . .\nRUN cargo build --release\n\
     FROM debian:stable-slim\nWORKDIR /app\nCOPY page.txt .\n\

@@ -30,10 +30,11 @@ use crate::facts::Facts;
 pub(crate) const TREE: &str = "tree --color never --prefix depth --format |{p}|{f}";
 pub(crate) const EDITS: &str = include_str!("../../../adapters/rust/edits.toml");
 /// The files that `module` can name.
-pub(crate) const MODULES: [(&str, &str); 6] = [
+pub(crate) const MODULES: [(&str, &str); 7] = [
     ("appender.rs", include_str!("../../../adapters/rust/appender.rs")),
     ("authorities.rs", include_str!("../../../adapters/rust/authorities.rs")),
     ("hostname.rs", include_str!("../../../adapters/rust/hostname.rs")),
+    ("listenfd.rs", include_str!("../../../adapters/rust/listenfd.rs")),
     ("sqlx.rs", include_str!("../../../adapters/rust/sqlx.rs")),
     ("tls.rs", include_str!("../../../adapters/rust/tls.rs")),
     ("tokio.rs", include_str!("../../../adapters/rust/tokio.rs")),

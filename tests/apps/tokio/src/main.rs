@@ -48,6 +48,8 @@ async fn main() -> std::io::Result<()> {
     #[cfg(feature = "clients")]
     let app = clients::add_routes(app);
 
+    #[cfg(feature = "inherited")]
+    assert!(listenfd::ListenFd::from_env().take_tcp_listener(0)?.is_none());
     let address = std::env::var("ADDRESS").unwrap_or("0.0.0.0:3000".into());
     let listener = tokio::net::TcpListener::bind(address).await?;
     let server = axum::serve(listener, app.route("/echo", any(async |body: String| body)));
