@@ -52,7 +52,8 @@ const THREADS: &str = "starts threads, which WASI lacks";
 const NO_SOCKETS: &str = "has no sockets for WASI";
 const NO_OPENSSL: &str = "needs OpenSSL";
 const USE_TOKIO: &str = "use tokio instead of async-std or smol, also for DIRECT";
-const UPDATE: &str = "run `cargo update`, or use a newer DIRECT";
+const UPDATE: &str = "run `cargo update`";
+const UPGRADE: &str = "run `cargo update`, and if that is not enough, use a newer DIRECT";
 /// A crate, its versions that cannot work, the reason and the fix. `DIRECT` is the project's own
 /// dependency that leads to it.
 static OBSTACLES: [[&str; 4]; 15] = [
@@ -67,9 +68,9 @@ static OBSTACLES: [[&str; 4]; 15] = [
     ["openssl-sys", "*", NO_OPENSSL, "select rustls or native-tls, or replace DIRECT"],
     ["pq-sys", "*", "needs libpq", "use tokio-postgres, sqlx or diesel-async"],
     ["mysqlclient-sys", "*", "needs libmysqlclient", "use sqlx or diesel-async"],
-    ["reqwest", ">=0.13, <0.13.3", NO_SOCKETS, "run `cargo update`"],
-    ["ring", "<0.17", "does not compile for WASI", UPDATE],
-    ["socket2", "<0.6", NO_SOCKETS, UPDATE],
+    ["reqwest", ">=0.13, <0.13.3", NO_SOCKETS, UPDATE],
+    ["ring", "<0.17", "does not compile for WASI", UPGRADE],
+    ["socket2", "<0.6", NO_SOCKETS, UPGRADE],
     ["tokio", "<1", NO_SOCKETS, "use a DIRECT that works with tokio 1"],
 ];
 
@@ -218,18 +219,22 @@ pub(crate) fn decide<'a>(
     names: Names<'_>,
 ) -> Result<Plan<'a>> {
     let used = used(packages, adapters, names);
-    let (mut reasons, mut fixes) = (Vec::new(), Vec::new());
+    let (mut reasons, mut fixes) = (Vec::new(), Vec::<String>::new());
+    let mut directs = BTreeMap::<String, BTreeSet<&str>>::new();
     for (package, direct) in used.iter().map(|(at, direct)| (&packages[*at], *direct)) {
         let Some((reason, fix)) = package.refusal(package.adapter(adapters)) else { continue };
         let is_own = package.name == direct || package.name == "tokio";
         let origin = if is_own { String::new() } else { format!(" (for {direct})") };
         reasons.push(format!("{package}{origin} {reason}"));
-        let fix = fix.replace("DIRECT", direct);
+        directs.entry(fix.clone()).or_default().insert(direct);
         if !fixes.contains(&fix) {
             fixes.push(fix);
         }
     }
     if !reasons.is_empty() {
+        fixes.retain(|fix| fix != UPDATE || !directs.contains_key(UPGRADE));
+        let names = |fix: &String| Vec::from_iter(directs[fix].iter().copied()).join(" and ");
+        let fixes = Vec::from_iter(fixes.iter().map(|fix| fix.replace("DIRECT", &names(fix))));
         return Err(Error::new(reasons.join("; ")).hint(fixes.join("; ")));
     }
     let (emptied, kept): (Vec<&Package>, Vec<&Package>) =
@@ -307,8 +312,8 @@ impl Package {
         let is_compatible = VersionReq::parse(&version.to_string()).ok()?.matches(&oldest);
         let fix = match is_compatible {
             // A lock file of that age also has other crates that predate WASI 0.2.
-            true => "run `cargo update`",
-            false => UPDATE,
+            true => UPDATE,
+            false => UPGRADE,
         };
         Some((format!("is older than {oldest}, the first that Skep adapts"), fix.to_owned()))
     }

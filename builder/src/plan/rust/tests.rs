@@ -83,7 +83,13 @@ fn a_crate_that_cannot_work_is_named_with_its_fix() {
         (
             "1|rumqttc v0.24.0| / 2|rustls-native-certs v0.7.3|",
             "rustls-native-certs 0.7.3 (for rumqttc) is older than 0.8.1, the first that Skep adapts: \
-             run `cargo update`, or use a newer rumqttc",
+             run `cargo update`, and if that is not enough, use a newer rumqttc",
+        ),
+        (
+            "1|mio v1.1.0| / 1|a v1.0.0| / 2|ring v0.16.0| / 1|b v1.0.0| / 2|socket2 v0.4.0|",
+            "mio 1.1.0 is older than 1.2.0, the first that Skep adapts; ring 0.16.0 (for a) does not \
+             compile for WASI; socket2 0.4.0 (for b) has no sockets for WASI: \
+             run `cargo update`, and if that is not enough, use a newer a and b",
         ),
         ("1|reqwest v0.13.2|", "reqwest 0.13.2 has no sockets for WASI: run `cargo update`"),
         (
