@@ -286,9 +286,12 @@ pub(super) async fn lacks_target(job: &Job<'_>, target: &str) -> bool {
     output.is_ok_and(|output| !Path::new(String::from_utf8_lossy(&output.stdout).trim()).is_dir())
 }
 
-/// Parses one of Cargo's JSON messages.
+/// Parses one of Cargo's JSON messages. Cargo also links a downloaded dependency that is a `cdylib`.
 fn built(line: &str) -> Option<Built> {
     let message: Value = serde_json::from_str(line).ok()?;
+    if message["package_id"].as_str().is_some_and(|it| !it.contains("path+file:")) {
+        return None;
+    }
     let mut files = message["filenames"].as_array()?.iter().filter_map(Value::as_str);
     candidate(&message["target"], files.find(|file| file.ends_with(".wasm"))?)
 }
@@ -365,6 +368,20 @@ mod tests {
                 {"kind": ["example"], "name": "b_c"}, {"kind": [kind], "name": "a"}]}]});
             let all = candidates(&metadata, Path::new(CARGO), target);
             assert_eq!(Vec::from_iter(all.into_iter().map(|it| it.name)).join(" "), expected);
+        }
+    }
+
+    #[test]
+    fn a_downloaded_library_is_not_the_component() {
+        for (id, is_candidate) in [
+            ("path+file:///p#a@1.0.0", true),
+            ("a 1.0.0 (path+file:///p)", true),
+            ("registry+https://example.test/index#a@1.0.0", false),
+            ("git+https://example.test/a#1.0.0", false),
+        ] {
+            let line = serde_json::json!({"package_id": id, "filenames": ["/t/a.wasm"],
+                "target": {"kind": ["cdylib", "rlib"], "name": "a"}});
+            assert_eq!(built(&line.to_string()).is_some(), is_candidate, "{id}");
         }
     }
 
