@@ -104,10 +104,24 @@ async fn target(job: &Job<'_>, facts: &Facts) -> Result<String> {
             && !name.ends_with("_test.go")
             && go::is_main(&text(&facts.root.join(name)))
     };
-    if !job.target.is_empty() || facts.names("").into_iter().any(is_main) {
+    // A Dockerfile's `./cmd/...` gives a target that has no code itself.
+    let has_no_code =
+        |files: fs::ReadDir| files.flatten().all(|it| it.path().extension() != Some("go".as_ref()));
+    let is_package = match job.target {
+        "" => facts.names("").into_iter().any(is_main),
+        name => !facts.root.join(name).read_dir().is_ok_and(has_no_code),
+    };
+    if is_package {
         return Ok(format!("./{}", job.target));
     }
-    let packages = ask(job, command(job, "go").args(["list", "-e", go::FIELDS, "./..."])).await?;
+    let pattern = Path::new(".").join(job.target).join("...");
+    let mut packages: Vec<Package> =
+        ask(job, command(job, "go").args(["list", "-e", go::FIELDS]).arg(pattern)).await?;
+    let started = job.docker.start.and_then(|it| it.binary.as_deref());
+    let is_started = |it: &Package| started.is_some_and(|name| it.is_command(name));
+    if packages.iter().any(is_started) {
+        packages.retain(is_started);
+    }
     let name = &go::main_package(&packages)?.import_path;
     if !job.is_quiet {
         (job.note)(&format!("Using the command {name}"));

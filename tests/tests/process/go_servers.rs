@@ -148,6 +148,25 @@ fn a_go_server_uses_the_network_and_finishes_its_requests() -> Result<()> {
 
 #[test]
 #[ignore = "run by `cargo xtask soak apps`"]
+fn a_go_server_among_a_dockerfiles_commands_is_the_one_that_it_starts() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    let project = daemon.dir().join("app");
+    let program = "package main\nfunc main() {}\n";
+    let dockerfile = "FROM golang\nCOPY . .\nRUN go install ./cmd/...\nCMD [\"user\"]";
+    let files = [
+        ("go.mod", "module shop\ngo 1.22\n"),
+        ("cmd/admin/main.go", program),
+        ("cmd/user/main.go", program),
+        ("Dockerfile", dockerfile),
+    ];
+    write_files(&project, &files.map(|(name, text)| (name.into(), text.into())))?;
+    let built = build(&daemon, &project)?;
+    assert!(built.code == 0 && built.stderr.contains("the command shop/cmd/user"), "{built:?}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "run by `cargo xtask soak apps`"]
 fn a_go_server_that_needs_cgo_is_refused_by_name() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let files = [

@@ -176,6 +176,11 @@ pub(crate) struct Module {
 type Read<'a> = &'a dyn Fn(&Path) -> String;
 
 impl Package {
+    /// Whether `go install` makes it the binary `name`.
+    pub(crate) fn is_command(&self, name: &str) -> bool {
+        self.name == "main" && self.import_path.rsplit('/').next() == Some(name)
+    }
+
     fn texts<'a>(&'a self, names: &'a [String], read: Read<'a>) -> impl Iterator<Item = String> {
         names.iter().map(move |name| read(&self.dir.join(name)))
     }
