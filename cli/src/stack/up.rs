@@ -11,6 +11,7 @@
 
 pub(crate) mod down;
 mod external;
+mod localhost;
 mod node;
 mod override_file;
 mod show;
@@ -94,7 +95,7 @@ pub(crate) fn run(connect: &Connect, args: &args::Up) -> CliResult<()> {
 
 /// Runs the stack. In the foreground, only an error ends this.
 async fn start(args: &args::Up, session: &mut Session) -> CliResult<()> {
-    let args = &*with_component(args).await;
+    let args = &*with_component(&localhost::beside_servers(args)).await;
     let supplied = Supplied::read(args)?;
     let mut watcher = args.watch.then(|| start_watching(args, &supplied)).transpose()?;
     let mut found = match &mut watcher {
@@ -119,8 +120,9 @@ async fn start(args: &args::Up, session: &mut Session) -> CliResult<()> {
     let since = if node.is_new() { Time::from_nanos(0) } else { ago::now() };
     let display = Display::new(&client, &stack, listeners, since);
     let (target, ingress) = (args.target.as_deref(), listeners.ingress);
+    let (supplied, host_ports) = (&supplied, &args.node.allow_host_port[..]);
     let deployer =
-        Deployer { client: &client, stack: &stack, supplied: &supplied, target, ingress };
+        Deployer { client: &client, stack: &stack, supplied, target, ingress, host_ports };
     if args.detach {
         let (actions, pages) = deployer.deploy(&mut found, &[]).await?;
         session.keeps_node = true;
@@ -214,6 +216,7 @@ struct Deployer<'a> {
     supplied: &'a Supplied,
     target: Option<&'a str>,
     ingress: IpAddr,
+    host_ports: &'a [u16],
 }
 
 impl Deployer<'_> {
@@ -274,6 +277,7 @@ impl Deployer<'_> {
         if !matches!(found.loaded.project.expires(), Ok(None)) {
             out::note("Ignoring x-skep.expires: the stack runs until you stop it");
         }
+        localhost::connect(found, self.host_ports);
         let mut spec = found.spec(stack, registry_auth::for_image)?;
         for service in &mut spec.services {
             for setting in single_node::adapt(service) {
@@ -290,7 +294,10 @@ impl Deployer<'_> {
         let before = list_services(client, stack).await?;
         let done = Box::pin(super::deploy::send(client, request, None, &Default::default())).await;
         let done = done.map_err(|status| found.refusal(stack, &status))?;
-        done.warnings.iter().for_each(|warning| out::note(warning));
+        // A project's `.env` lies among its files on this machine too, and the user cannot move it.
+        let is_as_local = found.is_generated && self.ingress.is_loopback();
+        let is_shown = |it: &&String| !(is_as_local && it.contains("` lies inside `/`, "));
+        done.warnings.iter().filter(is_shown).for_each(|warning| out::note(warning));
         let mut changed = done.actions.clone();
         changed.retain(|action| action.verb != "Updating" || !action.changes.is_empty());
         // A deploy does not list the unchanged migrations and jobs that it runs again.

@@ -338,6 +338,35 @@ fn a_lone_component_is_served_with_its_override_file() -> Result<()> {
 }
 
 #[test]
+fn a_project_reaches_the_servers_of_its_compose_file_on_localhost() -> Result<()> {
+    let project = Project::new("state")?;
+    let servers = [TcpListener::bind("127.0.0.1:0")?, TcpListener::bind("127.0.0.1:0")?];
+    let [db, other] = [servers[0].local_addr()?.port(), servers[1].local_addr()?.port()];
+    for (mut name, server) in ["db", "other"].map(str::as_bytes).into_iter().zip(servers) {
+        std::thread::spawn(move || std::io::copy(&mut name, &mut server.accept()?.0));
+    }
+    let compose =
+        format!("name: shop\nservices: {{db: {{image: postgres, ports: ['{db}:5432']}}}}");
+    let settings = format!(
+        "services: {{web: {{ports: !override [], stop_grace_period: 1ms,
+          command: [talk, localhost, '{db}', '', talk, 127.0.0.1, '{other}', '', obey, '7']}}}}"
+    );
+    fs::copy(guest("rt-acts")?, project.at("app.wasm"))?;
+    fs::write(project.at("compose.yaml"), compose)?;
+    fs::write(project.at("compose.skep.yaml"), settings)?;
+    let up = project.skep(&format!("up -d --allow-host-port {other}"))?;
+    ensure!(up.code == 0 && up.stderr.contains("`docker compose up -d db`"), "{up:?}");
+    let logs = project.logs(": other")?;
+    ensure!(logs.contains(": db"), "{logs}");
+    assert_eq!(project.skep("down")?.ok()?.trim(), "Stopped shop");
+
+    // With a binding, the compose file is the stack.
+    fs::remove_file(project.at("compose.skep.yaml"))?;
+    project.skep("up --write-override")?.ok()?;
+    project.spawn(project.command("up")?)?.says("`skep up -f app.wasm --allow-host-port").map(drop)
+}
+
+#[test]
 fn a_node_in_the_background_keeps_only_the_descriptors_that_its_flags_name() -> Result<()> {
     let project = Project::new("state")?;
     fs::write(project.at("compose.yaml"), "services: {}")?;

@@ -6,6 +6,7 @@ pub mod containers;
 pub mod earlier;
 pub mod exports;
 pub(crate) mod generated;
+pub mod localhost;
 mod mounts;
 pub mod obstacles;
 pub mod override_file;

@@ -14,7 +14,7 @@ use crate::diagnostics::{ACCEPT_ARGUMENT, Effect, Origin, Report};
 use crate::formats::proxy::Rule;
 use crate::plan::dockerfile::MOUNTS_ARGUMENT;
 
-const HOST: &str = "host.docker.internal";
+pub(super) const HOST: &str = "host.docker.internal";
 /// Begins the comment that has Docker's command.
 const COMMAND_PREFIX: &str = "#   docker compose ";
 /// Added to a port that is privileged or in use.

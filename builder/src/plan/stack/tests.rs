@@ -115,3 +115,53 @@ fn only_settings_that_need_other_nodes_are_removed() {
     assert_eq!(service.labels[StoreSpec::OPTION], stores.replace("true", "false"));
     assert!(adapt(&mut service).is_empty());
 }
+
+fn load(services: &str) -> Project {
+    struct NoFiles;
+    impl skep_compose::ReadFile for NoFiles {
+        fn read(&self, _: &str) -> std::io::Result<Vec<u8>> {
+            Err(std::io::ErrorKind::NotFound.into())
+        }
+    }
+    let text = &format!("services: {{{services}}}");
+    let sources = [SourceFile { name: "a.yaml", text }];
+    skep_compose::load(&sources, &Default::default(), &NoFiles).unwrap().project
+}
+
+#[test]
+fn a_compose_file_is_left_to_docker_only_if_it_has_nothing_but_servers_and_their_tools() {
+    let db = "db: {image: 'postgres:16', ports: ['5433:5432', '53:53/udp', '54:54/sctp', 9000]}";
+    for (other, expected) in [
+        ("", Some(vec![5433])),
+        ("cache: {image: redis, ports: ['6379:6379']}", Some(vec![6379, 5433])),
+        ("admin: {image: adminer, ports: ['8080:8080']}", Some(vec![5433])),
+        ("cache: {image: redis, ports: ['7000-7100:6379']}", Some(vec![7000, 5433])),
+        ("cache: {image: registry.test/redis}", None),
+        ("web: {build: .}", None),
+        ("web: {image: acme/shop}", None),
+        ("web: {image: nginx}", None),
+        ("cache: {image: redis, x-skep: {external: 'a.test:1'}}", None),
+    ] {
+        let found = localhost::only_servers(&load(&format!("{db}, {other}")));
+        assert_eq!(found.map(|it| it.ports), expected, "{other}");
+    }
+    assert_eq!(localhost::only_servers(&load("admin: {image: adminer}")), None);
+}
+
+#[test]
+fn localhost_leads_to_the_machine_unless_the_stack_has_its_own_rules() {
+    for setting in [
+        "networks: {default: {aliases: [localhost]}}",
+        "x-skep: {egress: []}",
+        "deploy: {labels: {skep.egress: ''}}",
+    ] {
+        let own = load(&format!("a: {{image: a, {setting}}}"));
+        let mut project = own.clone();
+        assert!(
+            localhost::forward(&mut project, &[5432]).is_empty() && project == own,
+            "{setting}"
+        );
+    }
+    let ports = Vec::from_iter((1..=20).chain([1]));
+    assert_eq!(localhost::forward(&mut load("a: {image: a}"), &ports), &ports[..16]);
+}
