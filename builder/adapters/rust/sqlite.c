@@ -8,11 +8,15 @@
 
 #include "vfs.c"
 
+#include "relocation.c"
+
 __attribute__((import_module("skep:program/support@0.1.0"), import_name("guard-databases"))) void skep_guard_databases(void);
 
 int skep_start_sqlite(const char *unused) {
   skep_guard_databases();
-  return skep_register_vfs(unused);
+  int status = skep_register_vfs(unused);
+  vfs.xFullPathname = locate, vfs.xOpen = open_and_warn;
+  return status;
 }
 
 /* WASI has no shared libraries, but sqlx refers to this function. */

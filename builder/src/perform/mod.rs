@@ -132,9 +132,12 @@ pub fn compose_file(marker: &Path, tenant: Option<&str>) -> Result<String> {
     if name.ends_with(".wasm") {
         return Ok(plan::stack::generated::of_component(&name, tenant));
     }
-    let directory = marker.with_file_name("");
-    let facts = Facts::read(&directory.join("."), Purpose::Build, &scope::of_project(""))?;
-    plan::stack::generated::compose_file(&facts, tenant)
+    let directory = marker.with_file_name("").join(".");
+    let read = |target| Facts::read(&directory, Purpose::Build, &scope::of_project(target));
+    let facts = read("")?;
+    let sources =
+        plan::rust::names_tokio(&facts).then(|| read(plan::component::CARGO)).transpose()?;
+    plan::stack::generated::compose_file(&facts, sources.as_ref().unwrap_or(&facts), tenant)
 }
 
 impl Job<'_> {

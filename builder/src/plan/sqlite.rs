@@ -1,11 +1,12 @@
-//! A volume for the SQLite databases that a Python app opens beside its code. The interpreter moves
-//! them there (`skep/relocations.py`), so the volume hides no file of the image.
+//! A volume for the SQLite databases that an app opens beside its code. They are moved there
+//! (`skep/relocations.py`, `adapters/rust/relocation.c`), so the volume hides no file of the image.
 
 use std::path::Path;
 
 use serde_json::{Value, json};
 
 use super::Request;
+use super::component::CARGO;
 use super::dockerfile::start::Launch;
 use super::files::Selection;
 use super::python::{self, Entry};
@@ -50,9 +51,21 @@ pub(super) fn add_volume(facts: &Facts, compose: &mut Value) {
             && WORDS.iter().any(|word| line.contains(word))
             && !is_elsewhere(line)
     };
-    if !python::sources(facts).any(|text| text.lines().any(opens)) {
-        return;
+    if python::sources(facts).any(|text| text.lines().any(opens)) {
+        mount_volume(compose);
     }
+}
+
+/// The same for a Rust server. The lock file lists sqlx's SQLite driver even if it is not used.
+pub(super) fn add_volume_for_rust(facts: &Facts, compose: &mut Value) {
+    let manifests = facts.paths().filter(|it| it.ends_with(CARGO)).filter_map(|it| facts.text(it));
+    let text = String::from_iter(manifests).replace('\'', "\"");
+    if ["rusqlite", "-sqlite", "\"sqlite\""].iter().any(|it| text.contains(it)) {
+        mount_volume(compose);
+    }
+}
+
+fn mount_volume(compose: &mut Value) {
     compose["volumes"][NAME] = json!({});
     for service in compose["services"].as_object_mut().into_iter().flat_map(|all| all.values_mut())
     {

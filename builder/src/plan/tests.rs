@@ -43,8 +43,7 @@ fn read(directory: &Path, target: &str) -> Facts {
 }
 
 fn compose(directory: &Path) -> serde_json::Value {
-    serde_json::from_str(&stack::generated::compose_file(&read(directory, ""), None).unwrap())
-        .unwrap()
+    serde_json::from_str(&crate::compose_file(&directory.join("marker"), None).unwrap()).unwrap()
 }
 
 /// Plans a project with the services of its generated compose file.

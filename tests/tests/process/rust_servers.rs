@@ -198,6 +198,8 @@ fn check_authorities(end: usize) -> Result<Daemon> {
             assert!(body.contains(sign), "{name}: {body}");
         }
         assert_eq!(http::get(port, "/roots")?.body, "1");
+        let refusal = post(port, "/mongodb", "mongodb+srv://db.example.test")?;
+        assert!(refusal.contains("cannot look up SRV records"), "{refusal}");
         let line: serde_json::Value = serde_json::from_str(&post(port, "/log", "a line")?)?;
         let expected = serde_json::json!(["box", "box", 1, "a line"]);
         assert_eq!(
@@ -272,6 +274,36 @@ fn a_rust_server_follows_its_dockerfile_and_serves_a_tenant() -> Result<()> {
 
 #[test]
 #[ignore = "run by `cargo xtask soak apps`"]
+fn a_rust_server_keeps_a_database_beside_its_code_on_a_volume_or_warns() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    let project = daemon.dir().join("app");
+    fs::create_dir_all(&project)?;
+    // The row is only in the log.
+    let script = "import os, sqlite3; c = sqlite3.connect('shipped.db'); c.executescript(\"PRAGMA journal_mode=WAL; \
+                  CREATE TABLE rows (name, padding); INSERT INTO rows VALUES ('first', 0)\"); os._exit(0)";
+    ensure!(Command::new("python3").args(["-c", script]).current_dir(&project).status()?.success());
+    build_app(&daemon, 1, "'sqlite'")?;
+    let moved = "-e SKEP_SQLITE_DIRECTORY=/data -e DATABASE";
+    for (name, flags, expected, line) in [
+        ("new", format!("{moved}=new.db"), "ok a", ""),
+        ("shipped", format!("{moved}=shipped.db"), "ok first a", "Using /data/shipped.db"),
+        ("mounted", format!("{moved}=/data/a.db"), "ok a", ""),
+        ("lost", "-e DATABASE=new.db".to_owned(), "ok ", "/new.db are lost when the task ends"),
+    ] {
+        let port = serve(&daemon, name, &format!("--mount src={name},dst=/data {flags}"))?;
+        assert_eq!(post(port, "/rows", "a")?, "a", "{name}");
+        daemon.skep(&["service", "update", "--force", name])?.ok()?;
+        let rows = wait_for("the rows", || http::get(port, "/rows"), |it| it.status == 200)?;
+        assert_eq!(rows.body, expected, "{name}");
+        wait_for_line(&daemon, name, line)?;
+    }
+    let wrong = serve(&daemon, "wrong", &format!("{moved}=new.db"))?;
+    assert_ne!(post(wrong, "/rows", "a")?, "a");
+    wait_for_line(&daemon, "wrong", "must be the absolute path of a writable volume")
+}
+
+#[test]
+#[ignore = "run by `cargo xtask soak apps`"]
 fn a_rust_server_uses_the_usual_clients() -> Result<()> {
     let files = issue_certificates()?;
     let read = |name| fs::read_to_string(files.path().join(name));
@@ -291,6 +323,7 @@ fn a_rust_server_uses_the_usual_clients() -> Result<()> {
     for (path, url) in [
         ("/postgres", plain.url(HOST)),
         ("/sqlx-postgres", postgres.url(HOST) + verified),
+        ("/deadpool", plain.url(HOST)),
         ("/sqlx-mysql", mysql.url(HOST)),
         ("/redis", redis.url(HOST)),
         ("/mqtt", mqtt.url(HOST)),

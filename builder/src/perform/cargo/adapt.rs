@@ -30,10 +30,11 @@ use crate::plan::component::CARGO;
 use crate::plan::rust::{self, Adapter, Package, Plan};
 
 const ZIG: &str = include_str!("../../../interpreters/javascript/engine/zig.txt");
-const FILES: [(&str, &str); 9] = [
+const FILES: [(&str, &str); 10] = [
     ("ar.sh", include_str!("../../../adapters/rust/ar.sh")),
     ("cc.sh", include_str!("../../../adapters/rust/cc.sh")),
     ("imports.wit", include_str!("../../../adapters/rust/imports.wit")),
+    ("relocation.c", include_str!("../../../adapters/rust/relocation.c")),
     ("rustc.sh", include_str!("../../../adapters/rust/rustc.sh")),
     ("sqlite.c", include_str!("../../../adapters/rust/sqlite.c")),
     ("tls.wit", include_str!("../../../../wit/tls/client.wit")),
@@ -162,7 +163,9 @@ pub(super) async fn prepare(job: &Job<'_>, of: &Choice<'_>, cargo: &mut Command)
     if let Some(setting) = &setting {
         let arguments = Vec::from_iter(of.arguments.iter().chain([setting]).cloned());
         let of = Choice { manifest: of.manifest, arguments };
-        (packages, metadata) = (of.packages(job).await?, Metadata::read(job, &of).await?);
+        // The dependencies that an edit adds may conflict with the versions of an old lock file.
+        packages = of.packages(job).await.map_err(|error| error.hint(rust::UPDATE))?;
+        metadata = Metadata::read(job, &of).await?;
     }
     let plan = match rust::decide(&packages, &adapters, &|user, it| metadata.names(user, it)) {
         // It may have been ported.

@@ -275,7 +275,7 @@ impl Run<'_> {
                 let rest = self.beyond_build_script(directory, words);
                 self.script(command, directory, "build", rest)?;
             }
-            ["go", "mod" | "get", ..] | ["cargo", "fetch" | "init" | "new", ..] => {}
+            ["go", "mod" | "get", ..] | ["cargo", "clean" | "fetch" | "init" | "new", ..] => {}
             ["go" | "cargo", "build" | "install" | "chef", ..] => self.compile(command, words)?,
             _ => return None,
         }

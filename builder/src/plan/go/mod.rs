@@ -3,8 +3,6 @@
 //! Go's library has no sockets in WASI. The files of `builder/go/` add them through Go's `-overlay`,
 //! so nothing changes on disk. The build fails if an edit does not apply.
 
-pub(crate) mod settings;
-
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 

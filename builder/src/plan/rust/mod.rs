@@ -18,12 +18,11 @@ use std::path::Path;
 
 use semver::{Version, VersionReq};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use skep_api::map_of;
 
 use super::component::CARGO;
 use super::follow::is_among;
-use super::project::WEB;
 use crate::diagnostics::{Error, Result};
 use crate::facts::Facts;
 
@@ -53,11 +52,11 @@ const THREADS: &str = "starts threads, which WASI lacks";
 const NO_SOCKETS: &str = "has no sockets for WASI";
 const NO_OPENSSL: &str = "needs OpenSSL";
 const USE_TOKIO: &str = "use tokio instead of async-std or smol, also for DIRECT";
-const UPDATE: &str = "run `cargo update`";
+pub(crate) const UPDATE: &str = "run `cargo update`";
 const UPGRADE: &str = "run `cargo update`, and if that is not enough, use a newer DIRECT";
 /// A crate, its versions that cannot work, the reason and the fix. `DIRECT` is the project's own
 /// dependency that leads to it.
-static OBSTACLES: [[&str; 4]; 15] = [
+static OBSTACLES: [[&str; 4]; 17] = [
     ["actix-server", "*", THREADS, "use axum, or run the server outside Skep"],
     ["async-global-executor", "*", THREADS, USE_TOKIO],
     ["async-io", "*", THREADS, USE_TOKIO],
@@ -65,6 +64,8 @@ static OBSTACLES: [[&str; 4]; 15] = [
     ["polling", "*", NO_SOCKETS, USE_TOKIO],
     ["r2d2", "*", THREADS, "use deadpool or bb8 as the pool"],
     ["tokio-rusqlite", "*", THREADS, "call rusqlite in `spawn_blocking`"],
+    ["ctrlc", "*", THREADS, "use `ctrl_c` of tokio"],
+    ["log4rs", "*", THREADS, "use env_logger or tracing-subscriber"],
     ["openssl", "*", NO_OPENSSL, "select rustls or native-tls, or replace DIRECT"],
     ["openssl-sys", "*", NO_OPENSSL, "select rustls or native-tls, or replace DIRECT"],
     ["pq-sys", "*", "needs libpq", "use tokio-postgres, sqlx or diesel-async"],
@@ -263,15 +264,25 @@ pub(crate) fn is_data(path: &Path) -> bool {
     !is_code && !is_manifest && !others.any(|it| path.starts_with(it))
 }
 
-/// Gives `.env` as a secret to the generated service of a server that reads it. No image has that file.
-pub(crate) fn add_env_file(facts: &Facts, compose: &mut Value) {
-    let manifest = facts.text(CARGO).unwrap_or_default();
-    let is_own = facts.entry(Path::new(".env")).is_some_and(|it| it.link.is_none());
-    let has_values = is_own && facts.text(".env").is_some_and(|it| !it.trim().is_empty());
-    if has_values && manifest.contains("dotenv") && manifest.contains("tokio") {
-        compose["secrets"]["dotenv"] = json!({ "file": ".env" });
-        compose["services"][WEB]["secrets"] = json!([{ "source": "dotenv", "target": "/.env" }]);
-    }
+/// Whether the project's own files suggest a tokio program, before Cargo is asked.
+pub(crate) fn names_tokio(facts: &Facts) -> bool {
+    let text = |name| facts.text(name).unwrap_or_default();
+    let manifest: Value = toml::from_str(&text(CARGO)).unwrap_or_default();
+    let has_members = !manifest["workspace"]["members"].is_null();
+    !manifest["dependencies"]["tokio"].is_null()
+        || (has_members && [CARGO, "Cargo.lock"].iter().any(|it| text(it).contains("tokio")))
+}
+
+/// The variables that the project's own settings give the program under `cargo run`. In a task, the project is at `/`.
+pub(crate) fn variables(facts: &Facts) -> Vec<(String, String)> {
+    let text = facts.text(".cargo/config.toml").unwrap_or_default();
+    let settings: Value = toml::from_str(&text).unwrap_or_default();
+    let all = settings["env"].as_object().into_iter().flatten().filter_map(|(name, it)| {
+        let value = it.as_str().or(it["value"].as_str())?;
+        let base = Path::new(if it["relative"] == true { "/" } else { "" });
+        Some((name.clone(), base.join(value).display().to_string()))
+    });
+    all.collect()
 }
 
 impl std::fmt::Display for Package {

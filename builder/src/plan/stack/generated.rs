@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
+use super::withheld;
 use crate::diagnostics::{Report, Result};
 use crate::facts::Facts;
 use crate::formats::spin;
@@ -10,10 +11,11 @@ use crate::plan::kind::{self, App, Kind};
 use crate::plan::processes::{Process, Processes, Variable};
 use crate::plan::project::{Project, WEB};
 use crate::plan::worker::Worker;
-use crate::plan::{Request, instance, sqlite};
+use crate::plan::{Request, instance, rust, sqlite};
 
 /// All services have the same build. A tenant gets its own stack, and a free one of its ports.
-pub(crate) fn compose_file(facts: &Facts, tenant: Option<&str>) -> Result<String> {
+/// `sources` also has the directories of a Rust server, which only Cargo needs otherwise.
+pub(crate) fn compose_file(facts: &Facts, sources: &Facts, tenant: Option<&str>) -> Result<String> {
     let (project, report) = (Project::new(facts, Request::default()), &mut Report::default());
     let kind = match kind::decide(&project, report) {
         Ok(Some((Kind::Spin(app), _))) => return Ok(spin::compose_file(&app, tenant)),
@@ -32,10 +34,16 @@ pub(crate) fn compose_file(facts: &Facts, tenant: Option<&str>) -> Result<String
         sqlite::add_volume(facts, &mut compose);
     } else if let Some(Kind::App(App::JavaScript(entry))) = &kind {
         crate::plan::env_templates::add_secrets(facts, entry, &mut compose);
-    } else if let Some(Kind::Rust) = kind {
-        crate::plan::rust::add_env_file(facts, &mut compose);
+    } else if let Some(Kind::Rust) = kind
+        && rust::names_tokio(facts)
+    {
+        withheld::add_secrets(sources, &withheld::RUST, &mut compose);
+        sqlite::add_volume_for_rust(sources, &mut compose);
+        for (name, value) in rust::variables(sources) {
+            compose["services"][WEB]["environment"][name] = literal(&value).into();
+        }
     } else if let Some(Kind::Go) = kind {
-        crate::plan::go::settings::add_secrets(facts, &mut compose);
+        withheld::add_secrets(facts, &withheld::GO, &mut compose);
     }
     let services = compose["services"].as_object_mut().into_iter().flat_map(Map::values_mut);
     // On another node, the app would create an empty database and accept writes to it.

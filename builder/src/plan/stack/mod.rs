@@ -18,6 +18,7 @@ pub mod single_node;
 mod sources;
 #[cfg(test)]
 mod tests;
+mod withheld;
 
 use std::path::{Path, PathBuf};
 

@@ -44,7 +44,7 @@ fn a_projects_files_give_its_command_and_worlds() {
 }
 
 #[test]
-fn a_rust_server_gets_the_env_file_that_it_reads_as_a_secret() {
+fn a_rust_server_gets_the_withheld_settings_that_it_reads_as_secrets() {
     let reads = "Cargo.toml>dependencies = { tokio = '1', dotenvy = '0.15' }";
     for (manifest, values, expected) in [
         (reads, "A=1", true),
@@ -52,8 +52,23 @@ fn a_rust_server_gets_the_env_file_that_it_reads_as_a_secret() {
         ("Cargo.toml>dependencies.tokio = '1'", "A=1", false),
     ] {
         let project = project(&format!("{manifest}|.env>{values}"));
-        let text = stack::generated::compose_file(&read(project.path(), ""), None).unwrap();
+        let text = format!("{:#}", compose(project.path()));
         assert_eq!(text.contains(r#""target": "/.env""#), expected, "{text}");
+    }
+    let files = "Cargo.toml>workspace.members = ['api']|Cargo.lock># tokio|.gitignore>local.toml|\
+        .env>A=1|.env.dev>A=2|conf/local.toml>a = 1|key.pem>-----BEGIN PRIVATE KEY-----";
+    for (manifest, code, expected) in [
+        ("", "", ""),
+        ("dependencies.dotenvy = '0.15'", "", "/.env"),
+        ("", r#"from_filename(format!(".env.{mode}"))"#, "/.env.dev"),
+        ("", r#"File::with_name("conf/local")"#, "/conf/local.toml"),
+        ("", r#"fs::read("key.pem")"#, "/key.pem"),
+    ] {
+        let project = project(&format!("{files}|api/Cargo.toml>{manifest}|api/src/main.rs>{code}"));
+        let compose = compose(project.path());
+        let secrets = compose["services"]["web"]["secrets"].as_array().into_iter().flatten();
+        let targets = String::from_iter(secrets.map(|it| it["target"].as_str().unwrap()));
+        assert_eq!(targets, expected, "{code}");
     }
     for (image, directory) in [("rust", "/w/"), ("a/cargo-chef:1", "/"), ("a/muslrust", "/app/")] {
         let text = format!(
@@ -66,6 +81,35 @@ fn a_rust_server_gets_the_env_file_that_it_reads_as_a_secret() {
 }
 
 #[test]
+fn a_rust_server_gets_the_variables_of_cargo_run() {
+    let settings = ".cargo/config.toml>[env]\nA = 'x$y'\nB = { value = 'web', relative = true }\n\
+        C = { value = 'web', force = true }";
+    for (manifest, expected) in [
+        ("dependencies.tokio = '1'", json!({ "A": "x$$y", "B": "/web", "C": "web" })),
+        ("dev-dependencies.tokio = '1'", json!(null)),
+    ] {
+        let project = project(&format!("Cargo.toml>{manifest}|{settings}"));
+        assert_eq!(compose(project.path())["services"]["web"]["environment"], expected);
+    }
+}
+
+#[test]
+fn a_rust_server_with_sqlite_gets_a_volume() {
+    for (dependency, expected) in [
+        ("rusqlite = '0.32'", true),
+        ("sqlx.features = ['sqlite']", true),
+        ("sea-orm.features = ['sqlx-sqlite']", true),
+        ("sqlx.features = ['postgres']", false),
+    ] {
+        let manifest = format!("Cargo.toml>[dependencies]\ntokio = '1'\n{dependency}");
+        let project = project(&format!("{manifest}|Cargo.lock># sqlx-sqlite"));
+        let web = &compose(project.path())["services"]["web"];
+        assert_eq!(web["environment"]["SKEP_SQLITE_DIRECTORY"] == "/var/lib/sqlite", expected);
+        assert_eq!(web["volumes"] == json!(["sqlite:/var/lib/sqlite"]), expected, "{dependency}");
+    }
+}
+
+#[test]
 fn a_go_server_gets_the_env_files_that_it_reads_as_secrets() {
     for (files, expected) in [
         ("go.mod>require github.com/joho/godotenv v1|.env>A=1|app.env>", [true, false]),
@@ -73,7 +117,7 @@ fn a_go_server_gets_the_env_files_that_it_reads_as_secrets() {
         ("go.mod>module a|.env>A=1", [false, false]),
     ] {
         let project = project(files);
-        let text = stack::generated::compose_file(&read(project.path(), ""), None).unwrap();
+        let text = format!("{:#}", compose(project.path()));
         assert_eq!(["\"/.env\"", "\"/app.env\""].map(|it| text.contains(it)), expected, "{text}");
     }
 }
@@ -96,6 +140,7 @@ fn a_copied_binary_is_followed_to_its_cargo_target() {
         ("cp ./target/release/$NAME /bin/server", "/bin/server", "api", true),
         ("strip target/release/api && mv target/release/api /a && cp /a /b", "/b", "api", true),
         ("cp target/debug/api . && cp target/debug/b /api/ && cp api /c", "/c", "api", true),
+        ("cp target/release/api /a && cargo clean", "/a", "api", true),
         ("true", "/w/target/x86_64-unknown-linux-musl/release/api", "api", true),
         ("cp target/release/libapi.so /bin/server", "/bin/server", "start", false),
         ("cp /opt/tool /bin/server", "/bin/server", "start", false),

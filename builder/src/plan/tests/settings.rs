@@ -52,7 +52,7 @@ fn invalid_settings_of_wrangler_stop_a_project_that_may_need_them() {
         assert_eq!(failure.is_some(), stops, "{files}");
         let said = failure.map_or_else(|| report.messages().concat(), |error| error.message);
         assert!(said.contains("wrangler.toml:2: the file is invalid"), "{said}");
-        assert!(!stops || stack::generated::compose_file(&facts, None).is_err(), "{files}");
+        assert!(!stops || stack::generated::compose_file(&facts, &facts, None).is_err(), "{files}");
     }
 }
 

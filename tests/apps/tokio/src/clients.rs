@@ -16,6 +16,8 @@ pub fn add_routes(app: Router) -> Router {
     }
     app.route("/sqlx-postgres", post(sqlx_postgres))
         .route("/sqlx-mysql", post(sqlx_mysql))
+        .route("/deadpool", post(deadpool))
+        .route("/mongodb", post(mongodb))
         .route("/redis", post(redis))
         .route("/mqtt", post(mqtt))
         .route("/grpc", post(grpc))
@@ -29,6 +31,18 @@ async fn sqlx_postgres(url: String) -> Reply {
 async fn sqlx_mysql(url: String) -> Reply {
     let pool = sqlx::MySqlPool::connect(&url).await?;
     Ok(sqlx::query_scalar("SELECT ?").bind("42").fetch_one(&pool).await?)
+}
+
+async fn deadpool(url: String) -> Reply {
+    let settings = deadpool_postgres::Config { url: Some(url), ..Default::default() };
+    let pool = settings.create_pool(None, deadpool_postgres::tokio_postgres::NoTls)?;
+    Ok(pool.get().await?.query_one("SELECT '42'", &[]).await?.get(0))
+}
+
+async fn mongodb(url: String) -> Reply {
+    let client = mongodb::Client::with_uri_str(url).await?;
+    let reply = client.database("admin").run_command(mongodb::bson::doc! { "ping": 1 }).await?;
+    Ok((41.0 + reply.get_f64("ok")?).to_string())
 }
 
 async fn redis(url: String) -> Reply {

@@ -119,7 +119,8 @@ async fn log(line: String) -> Reply {
 
 #[cfg(feature = "sqlite")]
 fn open() -> rusqlite::Result<rusqlite::Connection> {
-    let database = rusqlite::Connection::open("/data/app.db")?;
+    let path = std::env::var("DATABASE").unwrap_or_else(|_| "/data/app.db".to_owned());
+    let database = rusqlite::Connection::open(path)?;
     database.pragma_update(None, "journal_mode", "WAL")?;
     database.execute_batch("CREATE TABLE IF NOT EXISTS rows (name TEXT, padding BLOB)")?;
     Ok(database)

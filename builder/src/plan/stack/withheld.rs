@@ -1,0 +1,88 @@
+//! The settings that a compiled server reads, and that no image has because they may hold passwords.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use crate::facts::Facts;
+use crate::formats::names;
+
+/// Those of the files that count as settings if git ignores them.
+const EXTENSIONS: [&str; 5] = ["ini", "json", "toml", "yaml", "yml"];
+/// What is not a part of the server.
+const OTHER_CODE: [&str; 6] = ["build.rs", "examples", "target", "tests", "vendor", "xtask"];
+
+pub(super) struct Language {
+    extension: &'static str,
+    manifest: &'static str,
+    /// A project with one of these libraries reads `defaults` without naming them.
+    libraries: &'static [&'static str],
+    defaults: &'static [&'static str],
+}
+
+pub(super) const GO: Language = Language {
+    extension: "go",
+    manifest: "go.mod",
+    libraries: &["dotenv", "gotenv", "viper"],
+    defaults: &[".env", "app.env"],
+};
+pub(super) const RUST: Language = Language {
+    extension: "rs",
+    manifest: "Cargo.toml",
+    libraries: &["dotenv"],
+    defaults: &[".env"],
+};
+
+/// Gives those files to the generated services as secrets, at their own paths.
+pub(super) fn add_secrets(facts: &Facts, language: &Language, compose: &mut Value) {
+    let is_own = |path: &&Path| {
+        !path.to_string_lossy().ends_with("_test.go")
+            && !OTHER_CODE.iter().any(|it| path.starts_with(it))
+    };
+    let text_of = |is_wanted: &dyn Fn(&Path) -> bool| {
+        let paths = facts.paths().filter(is_own).filter(|it| is_wanted(it));
+        String::from_iter(paths.filter_map(|it| facts.text(it)))
+    };
+    let code =
+        text_of(&|it| it.extension() == Some(language.extension.as_ref())).replace('`', "\"");
+    let manifests = text_of(&|it| it.ends_with(language.manifest));
+    let has_library = language.libraries.iter().any(|name| manifests.contains(name));
+    let mut secrets = Vec::new();
+    for file in facts.paths().filter(|it| is_withheld(facts, it)).filter_map(Path::to_str) {
+        if (has_library && language.defaults.contains(&file)) || is_named(file, &code) {
+            let source = file.strip_prefix('.').map_or(file.to_owned(), |it| format!("dot{it}"));
+            let source = source.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
+            compose["secrets"][&source] = json!({ "file": file });
+            secrets.push(json!({ "source": source, "target": format!("/{file}") }));
+        }
+    }
+    let services = compose["services"].as_object_mut().filter(|_| !secrets.is_empty());
+    for service in services.into_iter().flat_map(|it| it.values_mut()) {
+        service["secrets"] = secrets.clone().into();
+    }
+}
+
+fn is_withheld(facts: &Facts, path: &Path) -> bool {
+    let Some(entry) = facts.entry(path).filter(|it| it.link.is_none()) else { return false };
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let is_setting = EXTENSIONS.iter().any(|it| path.extension() == Some(it.as_ref()));
+    let is_ignored = is_setting && entry.ignored.is_some() && !entry.is_tracked;
+    let is_env = names::is_env_file(&name) || name.ends_with(".env");
+    // A secret cannot be empty.
+    let is_empty = facts.text(path).is_some_and(|it| it.trim().is_empty());
+    (is_env || is_ignored || facts.is_key(path)) && facts.has_file(path) && !is_empty
+}
+
+/// Whether the code has the file's path, with or without a setting's extension, its name for Viper,
+/// or the start of `.env.NAME`.
+fn is_named(file: &str, code: &str) -> bool {
+    let has =
+        |starts: &[&str], end: &str| starts.iter().any(|it| code.contains(&format!("{it}{end}")));
+    let stem = file.rsplit_once('.').filter(|it| EXTENSIONS.contains(&it.1)).map(|it| it.0);
+    let name = Path::new(file).file_stem().unwrap_or_default().to_string_lossy();
+    has(&["\"", "/"], &format!("{file}\""))
+        || stem.is_some_and(|it| has(&["\"", "\"./"], &format!("{it}\"")))
+        || (!file.ends_with(".env") && code.contains(&format!("ConfigName(\"{name}\")")))
+        || (file.starts_with(".env.")
+            && ["\".env.\"", "\".env.{"].iter().any(|it| code.contains(it)))
+}
