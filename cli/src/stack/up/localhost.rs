@@ -65,7 +65,13 @@ fn find(args: &args::Up) -> Option<(Found, String, Servers)> {
 pub(super) fn connect(found: &mut Found, ports: &[u16]) {
     let project = &mut found.loaded.project;
     if found.is_generated {
-        for port in forward(project, ports) {
+        let forwarded = forward(project, ports);
+        for port in ports.iter().filter(|it| !forwarded.contains(it)) {
+            out::note(&format!(
+                "In a task, port {port} of this machine is only at host.docker.internal"
+            ));
+        }
+        for port in forwarded {
             // A client would only see its connection being reset.
             let is_free = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
             let doubt = if is_free { ", where nothing listens on 127.0.0.1 yet" } else { "" };
