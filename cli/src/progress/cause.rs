@@ -14,7 +14,9 @@ use crate::escape;
 use crate::waits::Waits;
 
 /// Enough for a panic message or the end of a stack trace.
-const LOG_LINES_MAX: u64 = 10;
+const LOG_LINES_MAX: usize = 10;
+/// Go prints a panic's message before its stack trace, so this many lines are searched for it.
+const TRACE_LINES_MAX: u64 = 200;
 /// A log line may be far longer than a screen.
 const LOG_LINE_CHARS_MAX: usize = 500;
 /// The task's node may be unreachable, and the error is useful without its log.
@@ -144,18 +146,31 @@ async fn log_tail(client: &Client, task: &Task) -> CliResult<String> {
         tasks: vec![task.id.to_string()],
         stdout: true,
         stderr: true,
-        tail: Some(LOG_LINES_MAX),
+        tail: Some(TRACE_LINES_MAX),
         ..Default::default()
     };
     let mut stream = client.logs().read(request).await?.into_inner();
-    let mut log = String::new();
+    let mut lines = Vec::<String>::new();
     while let Some(message) = stream.message().await? {
         for line in message.lines {
-            log.push_str("\n  | ");
-            log.extend(String::from_utf8_lossy(&line.text).chars().take(LOG_LINE_CHARS_MAX));
+            let text = String::from_utf8_lossy(&line.text);
+            lines.push(text.chars().take(LOG_LINE_CHARS_MAX).collect());
         }
     }
-    Ok(log)
+    Ok(excerpt(&lines))
+}
+
+/// The last lines, after the message of a panic that began before them.
+fn excerpt(lines: &[String]) -> String {
+    let (earlier, last) = lines.split_at(lines.len().saturating_sub(LOG_LINES_MAX));
+    let is_panic = |it: &String| it.starts_with("panic: ") || it.starts_with("fatal error: ");
+    let mut shown = Vec::new();
+    if let Some(at) = earlier.iter().rposition(is_panic) {
+        shown.push(earlier[at].as_str());
+        shown.extend((at + 1 < earlier.len()).then_some("..."));
+    }
+    shown.extend(last.iter().map(String::as_str));
+    shown.iter().flat_map(|line| ["\n  | ", line]).collect()
 }
 
 /// The task that most recently ended when it should not have.
@@ -189,4 +204,22 @@ pub(super) fn restored_secrets(service: &Service) -> Vec<String> {
         })
     });
     restored.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_message_of_a_panic_is_shown_however_long_its_trace_is() {
+        let last = "\n  | frame".repeat(LOG_LINES_MAX);
+        for (first, frames, expected) in [
+            ("panic: no database", 30, "\n  | panic: no database\n  | ..."),
+            ("panic: no database", LOG_LINES_MAX, "\n  | panic: no database"),
+            ("started", 30, ""),
+        ] {
+            let lines = [vec![first.to_owned()], vec!["frame".to_owned(); frames]].concat();
+            assert_eq!(excerpt(&lines), format!("{expected}{last}"));
+        }
+    }
 }
