@@ -367,6 +367,28 @@ fn a_project_reaches_the_servers_of_its_compose_file_on_localhost() -> Result<()
 }
 
 #[test]
+fn a_built_service_that_expects_its_server_on_localhost_reaches_it_with_a_warning() -> Result<()> {
+    let project = Project::new("state")?;
+    let server = TcpListener::bind("127.0.0.1:0")?;
+    let port = server.local_addr()?.port();
+    std::thread::spawn(move || std::io::copy(&mut &b"the server"[..], &mut server.accept()?.0));
+    let compose = format!(
+        "networks: {{back: }}
+services:
+  db: {{image: postgres, ports: ['{port}:5432'], networks: [back], healthcheck: {{disable: true}},
+    x-skep: {{external: ['5432=host.docker.internal:{port}']}}}}
+  web: {{build: app.wasm, networks: [back], stop_grace_period: 1ms, env_file: .env,
+    command: [talk, 127.0.0.1, '{port}', '', obey, '7']}}"
+    );
+    fs::copy(guest("rt-acts")?, project.at("app.wasm"))?;
+    fs::write(project.at("compose.yaml"), compose)?;
+    fs::write(project.at(".env"), "DB_HOST=127.0.0.1")?;
+    let up = project.skep("up -d")?;
+    ensure!(up.code == 0 && up.stderr.contains("DB_HOST of web names localhost"), "{up:?}");
+    project.logs(": the server").map(drop)
+}
+
+#[test]
 fn a_node_in_the_background_keeps_only_the_descriptors_that_its_flags_name() -> Result<()> {
     let project = Project::new("state")?;
     fs::write(project.at("compose.yaml"), "services: {}")?;

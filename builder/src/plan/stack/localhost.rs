@@ -1,12 +1,13 @@
 //! Servers on the developer's machine. A project that is developed without containers finds them at
 //! `localhost`, and often has a compose file that starts nothing else.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 use skep_api::{KnownServer, map_of};
 use skep_compose::{Build, Condition, Dependency, Healthcheck, Project, Service};
 
+use super::Stack;
 use super::containers::is_container;
 use super::override_file::HOST;
 
@@ -14,6 +15,9 @@ use super::override_file::HOST;
 const NAME: &str = "localhost";
 /// An external service has no more.
 const PORTS_MAX: usize = 16;
+const LOOPBACK: [&str; 2] = [NAME, "127.0.0.1"];
+/// The beginnings of words in the names of variables that have a server's address.
+const SERVER_WORDS: &str = "DB DATABASE DSN MONGO MYSQL PG POSTGRES REDIS";
 
 /// The servers of a compose file that has nothing for Skep to run.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -43,12 +47,39 @@ pub fn only_servers(project: &Project) -> Option<Servers> {
     (!all.names.is_empty()).then_some(all)
 }
 
+/// The built services that keep a setting for running without a container, each with the variable
+/// that expects a server at `localhost`. `ports` are those of the machine's servers.
+pub fn expected_by(stack: &Stack<'_>, ports: &[u16]) -> Vec<(String, String)> {
+    let names_server = |name: &str, value: &str| {
+        let begins = |word: &str| SERVER_WORDS.split(' ').any(|it| word.starts_with(it));
+        let is_server = name.to_uppercase().split('_').any(begins);
+        let mut hosts = value.split(|it| "@/= \"'()?;,".contains(it));
+        hosts.any(|host| match host.split_once(':') {
+            Some((host, port)) => {
+                LOOPBACK.contains(&host) && port.parse().is_ok_and(|it| ports.contains(&it))
+            }
+            None => LOOPBACK.contains(&host) && is_server,
+        })
+    };
+    let found = stack.project.services.iter().filter_map(|(service_name, service)| {
+        let context = stack.context(&service.build).filter(|_| !service.is_external())?;
+        let file = [".env", "app.env"].iter().find_map(|it| stack.disk.text(&context.join(it)));
+        let lines = file.iter().flat_map(|it| it.lines()).filter(|it| !it.trim().starts_with('#'));
+        let lines = lines.filter_map(|it| it.split(" #").next());
+        let pairs = lines.filter_map(|it| it.trim().trim_start_matches("export ").split_once('='));
+        let mut all = BTreeMap::from_iter(pairs.map(|(name, value)| (name.trim(), value)));
+        all.extend(service.environment.iter().filter_map(|it| Some((&**it.0, it.1.as_deref()?))));
+        let (name, _) = all.into_iter().find(|(name, value)| names_server(name, value))?;
+        Some((service_name.clone(), name.to_owned()))
+    });
+    found.filter(|_| !ports.is_empty()).collect()
+}
+
 /// Adds an external service that leads these ports of `localhost` to the node's machine. Returns the
-/// ports that it took. It takes none if a service has networks or egress rules, which it would bypass.
+/// ports that it took. It takes none if the stack has internal networks or egress rules, which it would bypass.
 pub fn forward(project: &mut Project, ports: &[u16]) -> Vec<u16> {
     let has_rules = |service: &Service| {
-        !service.networks.keys().all(|it| it == "default")
-            || service.networks.values().flatten().any(|it| !it.aliases.is_empty())
+        service.networks.values().flatten().flat_map(|it| &it.aliases).any(|it| it == NAME)
             || service.extensions.0.get("x-skep").is_some_and(|it| !it["egress"].is_null())
             || service.deploy.labels.contains_key("skep.egress")
     };
@@ -57,7 +88,10 @@ pub fn forward(project: &mut Project, ports: &[u16]) -> Vec<u16> {
     if ports.is_empty() || is_restricted {
         return Vec::new();
     }
-    for service in project.services.values_mut() {
+    let mut networks = BTreeMap::new();
+    for service in project.services.values_mut().filter(|it| !it.is_external()) {
+        let usual = service.networks.is_empty().then(|| "default".to_owned());
+        networks.extend(service.networks.keys().cloned().chain(usual).map(|name| (name, None)));
         let (name, condition) = (NAME.to_owned(), Condition::Started);
         let first = Dependency { service: name, condition, restart: false, required: true };
         service.depends_on.0.push(first);
@@ -66,7 +100,7 @@ pub fn forward(project: &mut Project, ports: &[u16]) -> Vec<u16> {
     let addresses = Vec::from_iter(ports.iter().map(|port| format!("{port}={HOST}:{port}")));
     // The app may not need a server that is down.
     let healthcheck = Some(Healthcheck { disable: true, ..Healthcheck::default() });
-    let mut service = Service { healthcheck, ..Service::default() };
+    let mut service = Service { healthcheck, networks, ..Service::default() };
     service.extensions.0.insert("x-skep".to_owned(), json!({ "external": addresses }));
     project.services.insert(NAME.to_owned(), service);
     ports

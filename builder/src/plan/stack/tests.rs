@@ -165,3 +165,22 @@ fn localhost_leads_to_the_machine_unless_the_stack_has_its_own_rules() {
     let ports = Vec::from_iter((1..=20).chain([1]));
     assert_eq!(localhost::forward(&mut load("a: {image: a}"), &ports), &ports[..16]);
 }
+
+#[test]
+fn a_built_service_expects_localhost_if_a_setting_names_a_server_there() {
+    let directory = tempfile::tempdir().unwrap();
+    for (line, environment, expected) in [
+        ("DB_HOST=127.0.0.1", "", true),
+        ("export URL='postgres://a:b@localhost:5432/c'", "", true),
+        ("DSN=a:b@tcp(localhost:5432)/c", "", true),
+        ("", "PG: host=localhost user=a", true),
+        ("DB_HOST=127.0.0.1", "DB_HOST: db", false),
+        ("DB_HOST=db # localhost outside Docker\nSANDBOX_HOST=localhost", "", false),
+        ("# DB_HOST=localhost\nHOST=127.0.0.1\nDB_ADMIN=http://localhost:3000", "", false),
+    ] {
+        std::fs::write(directory.path().join(".env"), line).unwrap();
+        let project = load(&format!("a: {{build: ., environment: {{{environment}}}}}"));
+        let stack = stack(directory.path().to_str().unwrap(), &project);
+        assert_eq!(!localhost::expected_by(&stack, &[5432]).is_empty(), expected, "{line}");
+    }
+}

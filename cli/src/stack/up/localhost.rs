@@ -4,7 +4,8 @@ use std::borrow::Cow;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 
-use skep_build::stack::localhost::{Servers, forward, only_servers};
+use skep_build::stack::localhost::{Servers, expected_by, forward, only_servers};
+use skep_build::stack::override_file::host_ports;
 use skep_compose::Interpolation;
 
 use super::override_file;
@@ -60,11 +61,20 @@ fn find(args: &args::Up) -> Option<(Found, String, Servers)> {
     is_for_project.then_some((found, marker, servers))
 }
 
-/// Leads the allowed `ports` of a generated stack's `localhost` to this machine. Warns of a compose
-/// file that leaves the project out.
-pub(super) fn connect(found: &mut Found, ports: &[u16]) {
+/// Leads the allowed ports of `localhost` to this machine, if the stack is generated or expects a
+/// server there. Warns of a compose file that leaves the project out.
+pub(super) fn connect(found: &mut Found, allowed: &[u16]) {
+    let ports = &[allowed, &host_ports(&found.loaded.project)].concat();
+    let expecting =
+        if found.is_generated { Vec::new() } else { expected_by(&found.stack(), ports) };
+    for (service, variable) in &expecting {
+        out::note(&format!(
+            "Warning: {variable} of {service} names localhost, which is the task itself on a swarm, \
+             as in Docker; set it to the server's service there"
+        ));
+    }
     let project = &mut found.loaded.project;
-    if found.is_generated {
+    if found.is_generated || !expecting.is_empty() {
         let forwarded = forward(project, ports);
         for port in ports.iter().filter(|it| !forwarded.contains(it)) {
             out::note(&format!(
