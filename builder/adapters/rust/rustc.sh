@@ -16,6 +16,8 @@ case " $* " in
     if [ "$word" = "${CARGO_MANIFEST_DIR:-}/src/lib.rs" ] && [ -d "$copy" ]; then word=$copy/src/lib.rs; fi
     set -- "$@" "$word"
   done
+  # libsqlite3-sys has no such variable of its own, and `SQLITE3_LIB_DIR` would also reach build scripts.
+  [ -z "${SQLITE3_LIB_DIR_WASM32_WASIP2:-}" ] || set -- "$@" -L "native=$SQLITE3_LIB_DIR_WASM32_WASIP2"
   for file in imports.wit tls.wit; do set -- "$@" -Clink-arg=--component-type "-Clink-arg=$here/$file"; done
   ;;
 esac

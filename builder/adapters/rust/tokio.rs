@@ -11,6 +11,7 @@ mod host;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard};
 use std::task::Waker;
 use std::time::{Duration, Instant};
@@ -133,6 +134,34 @@ pub(crate) fn accept(
     state().is_server = true;
     let idle = |error| if is_stopping() { io::ErrorKind::WouldBlock.into() } else { error };
     listener.accept().map_err(idle)
+}
+
+/// The blocking jobs at the front of the scheduler's queue, and whether one is being added.
+static JOBS: AtomicUsize = AtomicUsize::new(0);
+static IS_JOB: AtomicBool = AtomicBool::new(false);
+
+/// A job runs before the waiting tasks. Each of those might take a pool's connection for a job of its own, until none is left.
+#[cfg(feature = "rt")]
+pub(crate) fn spawn_job(runtime: &crate::runtime::Handle, job: impl FnOnce() + Send + 'static) {
+    struct Queued;
+    impl Drop for Queued {
+        fn drop(&mut self) {
+            JOBS.fetch_sub(1, Relaxed);
+        }
+    }
+    JOBS.fetch_add(1, Relaxed);
+    let queued = Queued;
+    IS_JOB.store(true, Relaxed);
+    runtime.spawn(async move {
+        drop(queued);
+        job();
+    });
+    IS_JOB.store(false, Relaxed);
+}
+
+/// The position of a new task in a queue of this length.
+pub(crate) fn place_among(tasks: usize) -> usize {
+    if IS_JOB.load(Relaxed) { JOBS.load(Relaxed).saturating_sub(1).min(tasks) } else { tasks }
 }
 
 /// Runs a job as if on a thread of its own, so that it may take a free lock with `blocking_lock`.

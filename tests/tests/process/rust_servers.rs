@@ -10,12 +10,16 @@ use skep_tests::servers::{self, Kind, Server};
 use skep_tests::{
     Background, Daemon, Finished, Setup, Tenant, free_port, http, repository, wait_for,
 };
+use tempfile::TempDir;
 
 use crate::pages::{LIMIT, with_tools, write_files};
 use crate::tls::issue_certificates;
 
 const HOST: &str = "host.docker.internal";
 const ALL: &str = "'clients', 'inherited', 'log', 'sqlite', 'tls'";
+/// The edited crates whose versions other apps test.
+const ELSEWHERE: &str =
+    "diesel jsonwebtoken pq-sys r2d2 redis reqwest sqlx sqlx-sqlite trust-dns-resolver";
 const KILLS: usize = 100;
 const DOCKERFILE: &str = "FROM rust:1 AS build\nWORKDIR /src\nCOPY . .\nRUN cargo build --release\n\
     FROM debian:stable-slim\nWORKDIR /app\nCOPY page.txt .\n\
@@ -75,7 +79,8 @@ fn build_app(daemon: &Daemon, end: usize, features: &str) -> Result<()> {
     let mut pins = edited(end)?;
     pins.retain(|(name, version)| match name.as_str() {
         "hyper" => version.starts_with('1'),
-        name => !["jsonwebtoken", "redis", "reqwest", "sqlx", "sqlx-sqlite"].contains(&name),
+        "mongodb" => version.starts_with('3'),
+        name => !ELSEWHERE.split(' ').any(|it| it == name),
     });
     // No target has these dependencies, so they only select versions.
     let mut more = "[target.'cfg(any())'.dependencies]\n".to_owned();
@@ -93,6 +98,16 @@ fn serve(daemon: &Daemon, name: &str, flags: &str) -> Result<u16> {
     daemon.run_within(daemon.client().args(create.split_whitespace()), LIMIT)?.ok()?;
     wait_for("the server", || http::get(port, "/"), |it| it.body == "hello")?;
     Ok(port)
+}
+
+/// Returns the server's port, and what must live as long as the server.
+fn start_mongodb() -> Result<(u16, (Background, TempDir))> {
+    let (port, data) = (free_port()?, TempDir::new()?);
+    let mut server = Command::new(crate::originals::conda::mongodb()?.join("mongod"));
+    let line = format!("--dbpath . --logpath log --nounixsocket --bind_ip 127.0.0.1 --port {port}");
+    let running = Background::start(server.args(line.split(' ')).current_dir(&data))?;
+    wait_for("MongoDB", || Ok(std::net::TcpStream::connect(("127.0.0.1", port))?), |_| true)?;
+    Ok((port, (running, data)))
 }
 
 fn post(port: u16, path: &str, body: &str) -> Result<String> {
@@ -220,14 +235,17 @@ fn a_rust_server_works_with_the_oldest_and_newest_edited_versions() -> Result<()
 #[ignore = "run by `cargo xtask soak apps`"]
 fn a_rust_server_works_with_earlier_generations_of_its_crates() -> Result<()> {
     let (postgres, redis) = (Server::start(Kind::Postgres)?, Server::start(Kind::Redis)?);
-    let args = Vec::from([&postgres, &redis].map(|it| format!("--allow-host-port={}", it.port())));
+    let (mongodb, _running) = start_mongodb()?;
+    let ports = [postgres.port(), redis.port(), mongodb];
+    let args = Vec::from(ports.map(|it| format!("--allow-host-port={it}")));
     let daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
     daemon.init_swarm()?;
     let versions = |name: &str, end| -> Result<Vec<String>> {
         Ok(edited(end)?.into_iter().filter(|it| it.0 == name).map(|it| it.1).collect())
     };
     let rounds = [
-        (&versions("sqlx", 0)?[0], "async-std-rustls", ""),
+        (&versions("sqlx", 0)?[0], "tokio-rustls", "'sqlx/macros'"),
+        (&versions("sqlx", 1)?[0], "async-std-rustls", ""),
         (&versions("sqlx", 0)?[1], "async-std-native-tls", "'sqlite'"),
         (&"0.8.6".to_owned(), "async-std", "'sqlite'"),
         (&versions("sqlx", 1)?[1], "async-std", "'sqlite'"),
@@ -236,18 +254,20 @@ fn a_rust_server_works_with_earlier_generations_of_its_crates() -> Result<()> {
         let mut more = format!(
             "sqlx = {{ version = '={sqlx}', default-features = false, features = ['postgres', 'runtime-{runtime}'] }}\n"
         );
-        for name in ["hyper", "jsonwebtoken", "reqwest"] {
+        for name in ["hyper", "jsonwebtoken", "mongodb", "reqwest"] {
             more += &format!("{name} = '={}'\n", versions(name, round.min(1))?[0]);
         }
-        more += &format!("redis = '={}'\n", versions("redis", round % 2)?[round / 2]);
+        more += &format!("redis = '={}'\n", versions("redis", round % 2)?[round / 2 % 2]);
         build_copy(&daemon, "tokio-older", features, &more)?;
         let port = serve(&daemon, &format!("web{round}"), "")?;
         assert_eq!(http::get(port, "/blocking")?.body, "42");
         assert_eq!(post(port, "/fetch", "http://localhost:3000")?, "hello");
         assert_eq!(post(port, "/postgres", &postgres.url(HOST))?, "42", "{sqlx}");
         assert_eq!(post(port, "/redis", &redis.url(HOST))?, "42");
+        assert_eq!(post(port, "/mongodb", &format!("mongodb://{HOST}:{mongodb}"))?, "42");
+        assert!(post(port, "/mongodb", "mongodb+srv://a.example.test")?.contains("SRV records"));
         assert_eq!(post(port, "/token", "ann")?, "ann");
-        if !features.is_empty() {
+        if features.contains("sqlite") {
             assert_eq!(post(port, "/sqlite", "sqlite:/tmp/a.db?mode=rwc")?, "200", "{sqlx}");
             assert_eq!(post(port, "/sqlite", "sqlite::memory:")?, "200", "{sqlx}");
         }
@@ -285,17 +305,22 @@ fn a_rust_server_keeps_a_database_beside_its_code_on_a_volume_or_warns() -> Resu
     build_app(&daemon, 1, "'sqlite'")?;
     let moved = "-e SKEP_SQLITE_DIRECTORY=/data -e DATABASE";
     for (name, flags, expected, line) in [
-        ("new", format!("{moved}=new.db"), "ok a", ""),
-        ("shipped", format!("{moved}=shipped.db"), "ok first a", "Using /data/shipped.db"),
-        ("mounted", format!("{moved}=/data/a.db"), "ok a", ""),
-        ("lost", "-e DATABASE=new.db".to_owned(), "ok ", "/new.db are lost when the task ends"),
+        ("new", format!("{moved}=new.db"), "ok a", None),
+        ("shipped", format!("{moved}=shipped.db"), "ok first a", Some("Using /data/shipped.db")),
+        ("mounted", format!("{moved}=/data/a.db"), "ok a", None),
+        (
+            "lost",
+            "-e DATABASE=new.db".to_owned(),
+            "ok ",
+            Some("/new.db are lost when the task ends"),
+        ),
     ] {
         let port = serve(&daemon, name, &format!("--mount src={name},dst=/data {flags}"))?;
         assert_eq!(post(port, "/rows", "a")?, "a", "{name}");
         daemon.skep(&["service", "update", "--force", name])?.ok()?;
         let rows = wait_for("the rows", || http::get(port, "/rows"), |it| it.status == 200)?;
         assert_eq!(rows.body, expected, "{name}");
-        wait_for_line(&daemon, name, line)?;
+        line.into_iter().try_for_each(|line| wait_for_line(&daemon, name, line))?;
     }
     let wrong = serve(&daemon, "wrong", &format!("{moved}=new.db"))?;
     assert_ne!(post(wrong, "/rows", "a")?, "a");
@@ -312,8 +337,9 @@ fn a_rust_server_uses_the_usual_clients() -> Result<()> {
         Server::start_with(Kind::Postgres, servers::Setup { tls, ..servers::Setup::default() })?;
     let (plain, mysql) = (Server::start(Kind::Postgres)?, Server::start(Kind::MariaDb)?);
     let (redis, mqtt) = (Server::start(Kind::Redis)?, Server::start(Kind::Mosquitto)?);
-    let all = [&postgres, &plain, &mysql, &redis, &mqtt];
-    let args = Vec::from(all.map(|it| format!("--allow-host-port={}", it.port())));
+    let (mongodb, _running) = start_mongodb()?;
+    let ports = [&postgres, &plain, &mysql, &redis, &mqtt].map(Server::port);
+    let args = ports.iter().chain([&mongodb]).map(|it| format!("--allow-host-port={it}")).collect();
     let daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
     daemon.init_swarm()?;
     build_app(&daemon, 1, ALL)?;
@@ -325,11 +351,78 @@ fn a_rust_server_uses_the_usual_clients() -> Result<()> {
         ("/sqlx-postgres", postgres.url(HOST) + verified),
         ("/deadpool", plain.url(HOST)),
         ("/sqlx-mysql", mysql.url(HOST)),
+        ("/mongodb", format!("mongodb://{HOST}:{mongodb}")),
         ("/redis", redis.url(HOST)),
         ("/mqtt", mqtt.url(HOST)),
         ("/grpc", "http://localhost:50051".to_owned()),
     ] {
         assert_eq!(post(port, path, &url)?, "42", "{path}");
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "run by `cargo xtask soak apps`"]
+fn a_rust_server_uses_diesel_with_the_libraries_that_it_expects() -> Result<()> {
+    let (files, other) = (issue_certificates()?, issue_certificates()?);
+    let read = |name| fs::read_to_string(files.path().join(name));
+    let tls = Some((read("server.pem")?, read("server.key")?));
+    let secure =
+        Server::start_with(Kind::Postgres, servers::Setup { tls, ..servers::Setup::default() })?;
+    let plain = Server::start(Kind::Postgres)?;
+    let args = Vec::from([&secure, &plain].map(|it| format!("--allow-host-port={}", it.port())));
+    let daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
+    daemon.init_swarm()?;
+    for (name, files) in [("ca", &files), ("other", &other)] {
+        let path = files.path().join("ca.pem").display().to_string();
+        daemon.skep(&["secret", "create", name, &path])?.ok()?;
+    }
+    for (end, bundled) in [(0, ""), (1, ""), (1, "'bundled'")] {
+        let mut more = String::new();
+        for (name, version) in edited(end)? {
+            let features = match name.as_str() {
+                "diesel" => "'ipnet-address', 'postgres', 'r2d2', 'sqlite'",
+                "pq-sys" => bundled,
+                "r2d2" => "",
+                _ => continue,
+            };
+            more += &format!("{name} = {{ version = '={version}', features = [{features}] }}\n");
+        }
+        build_copy(&daemon, "diesel", "", &more)?;
+        let name = format!("web{end}{}", bundled.len());
+        let flags = format!("--secret ca --secret other --mount src={name},dst=/data");
+        let port = serve(&daemon, &name, &flags)?;
+        let (secure, plain) = (secure.url(HOST), plain.url(HOST));
+        let verified = format!("{secure}?sslrootcert=/run/secrets/ca&sslmode=verify");
+        for (url, expected) in [
+            (plain.clone(), "plain"),
+            (format!("{plain}?sslmode=require"), "server does not support SSL"),
+            (plain.replace(servers::PASSWORD, "wrong"), "password authentication failed"),
+            (secure.clone(), "TLSv1.3"),
+            (
+                format!("{secure}?channel_binding=require&ssl_max_protocol_version=TLSv1.2"),
+                "TLSv1.2",
+            ),
+            (format!("{verified}-full"), "TLSv1.3"),
+            (format!("{verified}-full").replace("/ca", "/other"), "SSL error"),
+            (format!("{secure}?sslrootcert=system"), "SSL error"),
+            (format!("{secure}?sslmode=require&sslrootcert=/etc/ssl/cert.pem"), "SSL error"),
+            (format!("{secure}?sslmode=require&sslrootcert=/data"), "SSL error"),
+            (format!("{secure}?sslmode=verify-ca"), "root.crt\" does not exist"),
+            (format!("{secure}?sslcrl=a"), "not supported on Skep"),
+            ("user=app".to_owned(), "Unix sockets are not supported"),
+        ] {
+            let body = post(port, "/postgres", &url)?;
+            assert!(body.contains(expected), "{more}{url}: {body}");
+        }
+        let refusal = post(port, "/pool", &secure)?;
+        assert!(refusal.contains("all connections are in use"), "{refusal}");
+        let refusal = post(port, "/pool", &plain.replace(servers::PASSWORD, "wrong"))?;
+        assert!(refusal.contains("timed out") && refusal.contains("password"), "{refusal}");
+        assert_eq!(post(port, "/sqlite", "/data/a.db")?, "1");
+        daemon.skep(&["service", "update", "--force", &name])?.ok()?;
+        wait_for("the new task", || http::get(port, "/"), |it| it.body == "hello")?;
+        assert_eq!(post(port, "/sqlite", "/data/a.db")?, "2");
     }
     Ok(())
 }
@@ -375,10 +468,10 @@ fn a_rust_server_that_is_killed_during_writes_keeps_every_acknowledged_row() -> 
 fn a_rust_server_that_cannot_work_is_refused_before_it_compiles() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let manifest = "package = { name = 'old', edition = '2024' }\n[workspace]\n[dependencies]\n\
-                    tokio = { version = '=1.50.0', features = ['full'] }\nopenssl = '0.10'\nr2d2 = '0.8'";
+                    tokio = { version = '=1.50.0', features = ['full'] }\nopenssl = '0.10'\nctrlc = '3'";
     let (project, files) = (
         daemon.dir().join("app"),
-        [("Cargo.toml", manifest), ("src/main.rs", "use {openssl, r2d2};")],
+        [("Cargo.toml", manifest), ("src/main.rs", "use {ctrlc, openssl};")],
     );
     write_files(&project, &files.map(|(name, text)| (name.to_owned(), text.to_owned())))?;
     let error = build(&daemon, &project)?.refused()?;

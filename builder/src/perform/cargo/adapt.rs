@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `HASH/` | the scripts of `adapters/rust/`, named for their text and that of the edits |
 //! | `HASH/crates/DIRECTORY-VERSION/` | the edited copy of the crate in that absolute directory |
+//! | `HASH/NAME-VERSION/` | the C library that this crate expects of a system |
 //! | `zig-HASH/` | the C compiler |
 //!
 //! A directory's time is that of its last use.
@@ -30,13 +31,19 @@ use crate::plan::component::CARGO;
 use crate::plan::rust::{self, Adapter, Package, Plan};
 
 const ZIG: &str = include_str!("../../../interpreters/javascript/engine/zig.txt");
-const FILES: [(&str, &str); 10] = [
+const FILES: [(&str, &str); 16] = [
     ("ar.sh", include_str!("../../../adapters/rust/ar.sh")),
     ("cc.sh", include_str!("../../../adapters/rust/cc.sh")),
     ("imports.wit", include_str!("../../../adapters/rust/imports.wit")),
+    ("libpq/build.sh", include_str!("../../../adapters/rust/libpq/build.sh")),
+    ("libpq/session.h", include_str!("../../../adapters/rust/libpq/session.h")),
+    ("libpq/tls.c", include_str!("../../../adapters/rust/libpq/tls.c")),
+    ("libpq/wasi.c", include_str!("../../../interpreters/python/recipes/postgres/wasi.c")),
+    ("libpq/wasi.h", include_str!("../../../interpreters/python/recipes/postgres/wasi.h")),
     ("relocation.c", include_str!("../../../adapters/rust/relocation.c")),
     ("rustc.sh", include_str!("../../../adapters/rust/rustc.sh")),
     ("sqlite.c", include_str!("../../../adapters/rust/sqlite.c")),
+    ("sqlite.sh", include_str!("../../../adapters/rust/sqlite.sh")),
     ("tls.wit", include_str!("../../../../wit/tls/client.wit")),
     ("vfs.c", include_str!("../../../interpreters/python/recipes/sqlite/vfs.c")),
     ("zig.sh", include_str!("../../../adapters/rust/zig.sh")),
@@ -177,8 +184,12 @@ pub(super) async fn prepare(job: &Job<'_>, of: &Choice<'_>, cargo: &mut Command)
     if !job.is_quiet {
         (job.note)(&rust::describe(&plan));
     }
-    if plan.used.iter().flat_map(|it| metadata.dependencies(it)).any(|it| it["name"] == "cc") {
+    let has_c = |it: &&Package| {
+        it.library().is_some() || metadata.dependencies(it).iter().any(|it| it["name"] == "cc")
+    };
+    if plan.used.iter().any(has_c) {
         install_zig(job, &cache, &tools).await?;
+        supply_libraries(job, &tools, &plan, &metadata, cargo).await?;
         cargo.env("CC_wasm32_wasip2", tools.join("cc.sh"));
         cargo.env("AR_wasm32_wasip2", tools.join("ar.sh"));
     }
@@ -202,7 +213,7 @@ fn install_scripts(cache: &Path) -> Result<PathBuf> {
     for (name, text) in FILES.iter().filter(|it| !tools.join(it.0).exists()) {
         write(&tools.join(name), text.as_bytes())?;
     }
-    for name in ["ar.sh", "cc.sh", "rustc.sh", "zig.sh"] {
+    for (name, _) in FILES.iter().filter(|it| it.0.ends_with(".sh")) {
         fs::set_permissions(tools.join(name), fs::Permissions::from_mode(0o755))?;
     }
     Ok(tools)
@@ -321,6 +332,40 @@ async fn install_zig(job: &Job<'_>, cache: &Path, tools: &Path) -> Result<()> {
     mark_used(&cache.join(&name));
     if !tools.join("zig").is_symlink() {
         symlink(Path::new("..").join(name), tools.join("zig"))?;
+    }
+    Ok(())
+}
+
+/// Compiles each library once, and tells its crate where it is.
+async fn supply_libraries(
+    job: &Job<'_>,
+    tools: &Path,
+    plan: &Plan<'_>,
+    metadata: &Metadata,
+    cargo: &mut Command,
+) -> Result<()> {
+    for (package, library) in plan.used.iter().filter_map(|it| Some((it, it.library()?))) {
+        let (name, directory) = (library.name, tools.join(package.to_string().replace(' ', "-")));
+        if !directory.is_dir() {
+            (job.note)(&format!("Compiling lib{name} for {package}"));
+            let manifest = metadata.package(package)["manifest_path"].as_str().unwrap_or_default();
+            let (draft, mut script) =
+                (cache::draft(tools)?, job.command(tools.join(library.script)));
+            script.current_dir(draft.path()).arg(manifest.trim_end_matches("/Cargo.toml"));
+            let status = execute(&mut script, &install()).await?.status;
+            if !status.success() {
+                return Err(Error::new(format!("lib{name} was not compiled ({status})"))
+                    .hint("check the messages above, and that Cargo reaches its registry"));
+            }
+            cache::commit(draft.path(), &directory)?;
+        }
+        cargo.env(library.variable, &directory);
+        // With a feature that bundles libpq, pq-sys leaves the linking to pq-src.
+        if name == "pq" {
+            let setting = format!("--config=target.{TARGET}.pq_sys_src.rustc-link");
+            cargo.arg(format!("{setting}-search={}", serde_json::json!([directory])));
+            cargo.arg(format!("{setting}-lib=['pq']"));
+        }
     }
     Ok(())
 }

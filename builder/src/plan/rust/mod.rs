@@ -30,11 +30,12 @@ use crate::facts::Facts;
 pub(crate) const TREE: &str = "tree --color never --prefix depth --format |{p}|{f}";
 pub(crate) const EDITS: &str = include_str!("../../../adapters/rust/edits.toml");
 /// The files that `module` can name.
-pub(crate) const MODULES: [(&str, &str); 7] = [
+pub(crate) const MODULES: [(&str, &str); 8] = [
     ("appender.rs", include_str!("../../../adapters/rust/appender.rs")),
     ("authorities.rs", include_str!("../../../adapters/rust/authorities.rs")),
     ("hostname.rs", include_str!("../../../adapters/rust/hostname.rs")),
     ("listenfd.rs", include_str!("../../../adapters/rust/listenfd.rs")),
+    ("r2d2.rs", include_str!("../../../adapters/rust/r2d2.rs")),
     ("sqlx.rs", include_str!("../../../adapters/rust/sqlx.rs")),
     ("tls.rs", include_str!("../../../adapters/rust/tls.rs")),
     ("tokio.rs", include_str!("../../../adapters/rust/tokio.rs")),
@@ -50,6 +51,7 @@ const NATIVE_FEATURES: &str = "fs io-std net process rt-multi-thread signal";
 
 const THREADS: &str = "starts threads, which WASI lacks";
 const NO_SOCKETS: &str = "has no sockets for WASI";
+const NOT_FOR_WASI: &str = "does not compile for WASI";
 const NO_OPENSSL: &str = "needs OpenSSL";
 const USE_TOKIO: &str = "use tokio instead of async-std or smol, also for DIRECT";
 pub(crate) const UPDATE: &str = "run `cargo update`";
@@ -62,19 +64,34 @@ static OBSTACLES: [[&str; 4]; 17] = [
     ["async-io", "*", THREADS, USE_TOKIO],
     ["async-std", "*", THREADS, USE_TOKIO],
     ["polling", "*", NO_SOCKETS, USE_TOKIO],
-    ["r2d2", "*", THREADS, "use deadpool or bb8 as the pool"],
+    ["scheduled-thread-pool", "*", THREADS, "replace DIRECT, and give r2d2 no threads"],
     ["tokio-rusqlite", "*", THREADS, "call rusqlite in `spawn_blocking`"],
     ["ctrlc", "*", THREADS, "use `ctrl_c` of tokio"],
     ["log4rs", "*", THREADS, "use env_logger or tracing-subscriber"],
     ["openssl", "*", NO_OPENSSL, "select rustls or native-tls, or replace DIRECT"],
     ["openssl-sys", "*", NO_OPENSSL, "select rustls or native-tls, or replace DIRECT"],
-    ["pq-sys", "*", "needs libpq", "use tokio-postgres, sqlx or diesel-async"],
+    ["pq-src", "*", NOT_FOR_WASI, "remove DIRECT, since Skep supplies libpq"],
     ["mysqlclient-sys", "*", "needs libmysqlclient", "use sqlx or diesel-async"],
     ["reqwest", ">=0.13, <0.13.3", NO_SOCKETS, UPDATE],
-    ["ring", "<0.17", "does not compile for WASI", UPGRADE],
+    ["ring", "<0.17", NOT_FOR_WASI, UPGRADE],
     ["socket2", "<0.6", NO_SOCKETS, UPGRADE],
     ["tokio", "<1", NO_SOCKETS, "use a DIRECT that works with tokio 1"],
 ];
+
+/// A system's library that Skep compiles for the crate that expects it.
+pub(crate) struct Library {
+    /// What follows `lib` in its name.
+    pub(crate) name: &'static str,
+    /// The script in `adapters/rust/` that compiles it.
+    pub(crate) script: &'static str,
+    /// The variable in which the crate's build script, or `rustc.sh`, gets its directory.
+    pub(crate) variable: &'static str,
+}
+
+const LIBPQ: Library =
+    Library { name: "pq", script: "libpq/build.sh", variable: "PQ_LIB_DIR_WASM32_WASIP2" };
+const SQLITE: Library =
+    Library { name: "sqlite3", script: "sqlite.sh", variable: "SQLITE3_LIB_DIR_WASM32_WASIP2" };
 
 /// A crate that the program links.
 pub(crate) struct Package {
@@ -302,6 +319,14 @@ impl Package {
         .filter(|it| !it.skips_older || self.version >= it.version(0))
     }
 
+    pub(crate) fn library(&self) -> Option<Library> {
+        match self.name.as_str() {
+            "pq-sys" => Some(LIBPQ),
+            "libsqlite3-sys" if !self.features.contains("bundled") => Some(SQLITE),
+            _ => None,
+        }
+    }
+
     fn obstacle(&self) -> Option<&'static [&'static str; 4]> {
         let is = |versions| VersionReq::parse(versions).is_ok_and(|it| it.matches(&self.version));
         OBSTACLES.iter().find(|it| it[0] == self.name && is(it[1]))
@@ -315,10 +340,8 @@ impl Package {
         } else if name == "sqlx-core" && features.contains("sqlite") {
             // From 0.7 on, the driver is a crate of its own.
             return Some((THREADS.to_owned(), "use sqlx 0.7 or later for SQLite".to_owned()));
-        } else if name == "libsqlite3-sys" && !features.contains("bundled") {
-            let fix = "run `cargo add libsqlite3-sys@VERSION --features bundled`";
-            let fix = fix.replace("VERSION", &version.to_string());
-            return Some(("needs the system's SQLite".to_owned(), fix));
+        } else if name == "libsqlite3-sys" && features.iter().any(|it| it.contains("sqlcipher")) {
+            return Some((NO_OPENSSL.to_owned(), "use SQLite without SQLCipher".to_owned()));
         }
         let oldest = adapter.map(|it| it.version(0)).filter(|oldest| version < oldest)?;
         let is_compatible = VersionReq::parse(&version.to_string()).ok()?.matches(&oldest);

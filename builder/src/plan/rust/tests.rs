@@ -49,6 +49,7 @@ fn a_crate_that_cannot_work_is_emptied_only_if_nothing_uses_it() {
     let dropped = "1|hyper v0.14.32| / 2|socket2 v0.5.10|";
     for (lines, expected) in [
         (unnamed.to_owned(), "to WASI, without async-std, without async-io"),
+        ("1|pq-sys v0.7.10|bundled / 2|pq-src v0.3.15+libpq-19.0|".to_owned(), "without pq-src"),
         (dropped.to_owned(), "hyper 0.14.32 (sockets, stopping) to WASI, without socket2"),
         (format!("{unnamed} / 1|a v1.0.0| / 2|async-std v1.13.0| (*)"), "also for a"),
         (format!("{dropped} / 1|a v1.0.0| / 2|socket2 v0.5.10|"), "use a newer a"),
@@ -56,6 +57,14 @@ fn a_crate_that_cannot_work_is_emptied_only_if_nothing_uses_it() {
         let outcome = outcome(&format!("{TOKIO} / {lines}"), false);
         assert!(outcome.ends_with(expected), "{outcome}");
     }
+}
+
+#[test]
+fn a_library_is_compiled_unless_its_crate_bundles_one_that_works() {
+    let lines = "0|pq-sys v0.7.10|bundled\n0|libsqlite3-sys v0.30.1|bundled_bindings\n\
+                 0|libsqlite3-sys v0.31.0|bundled";
+    let names = Vec::from_iter(parse_tree(lines).iter().map(|it| Some(it.library()?.name)));
+    assert_eq!(names, [Some("pq"), Some("sqlite3"), None]);
 }
 
 #[test]
@@ -76,9 +85,9 @@ fn a_crate_that_cannot_work_is_named_with_its_fix() {
         ),
         (
             "1|native-tls v0.2.18| / 2|openssl v0.10.1| / 3|openssl-sys v0.9.1| / 1|josekit v0.10.0| / \
-             2|openssl v0.10.1| (*) / 1|r2d2 v0.8.10|",
-            "openssl 0.10.1 (for josekit) needs OpenSSL; r2d2 0.8.10 starts threads, which WASI lacks: \
-             select rustls or native-tls, or replace josekit; use deadpool or bb8 as the pool",
+             2|openssl v0.10.1| (*) / 1|ctrlc v3.0.0|",
+            "openssl 0.10.1 (for josekit) needs OpenSSL; ctrlc 3.0.0 starts threads, which WASI lacks: \
+             select rustls or native-tls, or replace josekit; use `ctrl_c` of tokio",
         ),
         (
             "1|rumqttc v0.24.0| / 2|rustls-native-certs v0.7.3|",
@@ -98,9 +107,8 @@ fn a_crate_that_cannot_work_is_named_with_its_fix() {
              use sqlx 0.7 or later for SQLite",
         ),
         (
-            "1|libsqlite3-sys v0.30.1|default",
-            "libsqlite3-sys 0.30.1 needs the system's SQLite: \
-             run `cargo add libsqlite3-sys@0.30.1 --features bundled`",
+            "1|libsqlite3-sys v0.30.1|bundled,bundled-sqlcipher",
+            "libsqlite3-sys 0.30.1 needs OpenSSL: use SQLite without SQLCipher",
         ),
     ] {
         assert_eq!(outcome(&format!("{TOKIO} / {lines}"), false), expected);
@@ -110,7 +118,7 @@ fn a_crate_that_cannot_work_is_named_with_its_fix() {
 
 #[test]
 fn each_edit_must_apply_exactly_once() {
-    for adapter in adapters().unwrap() {
+    for adapter in adapters().unwrap().iter().filter(|it| !it.edits.is_empty()) {
         let version = adapter.version(1);
         assert!(Version::new(0, 0, 0) < adapter.version(0) && adapter.version(0) <= version);
         assert!(adapter.before.iter().all(|it| version < Version::parse(it).unwrap()));

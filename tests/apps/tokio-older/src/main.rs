@@ -17,6 +17,7 @@ async fn main() {
         .route("/", get(async || "hello"))
         .route("/blocking", get(blocking))
         .route("/fetch", post(fetch))
+        .route("/mongodb", post(mongodb))
         .route("/postgres", post(postgres))
         .route("/redis", post(redis))
         .route("/token", post(async |subject| token(subject).map_err(text)));
@@ -32,6 +33,15 @@ async fn blocking() -> Reply {
 
 async fn fetch(url: String) -> Reply {
     reqwest::get(url).await.map_err(text)?.text().await.map_err(text)
+}
+
+async fn mongodb(url: String) -> Reply {
+    use mongodb::bson::{Document, doc};
+    let client = mongodb::Client::with_uri_str(url).await.map_err(text)?;
+    let all = client.database("app").collection::<Document>("all");
+    let id = all.insert_one(doc! { "value": "42" }, None).await.map_err(text)?.inserted_id;
+    let found = all.find_one(doc! { "_id": id }, None).await.map_err(text)?.ok_or("missing")?;
+    found.get_str("value").map(str::to_owned).map_err(text)
 }
 
 async fn postgres(url: String) -> Reply {

@@ -40,9 +40,12 @@ async fn deadpool(url: String) -> Reply {
 }
 
 async fn mongodb(url: String) -> Reply {
+    use mongodb::bson::{Document, doc};
     let client = mongodb::Client::with_uri_str(url).await?;
-    let reply = client.database("admin").run_command(mongodb::bson::doc! { "ping": 1 }).await?;
-    Ok((41.0 + reply.get_f64("ok")?).to_string())
+    let all = client.database("app").collection::<Document>("all");
+    let id = all.insert_one(doc! { "value": "42" }).await?.inserted_id;
+    let found = all.find_one(doc! { "_id": id }).await?.unwrap_or_default();
+    Ok(found.get_str("value")?.to_owned())
 }
 
 async fn redis(url: String) -> Reply {

@@ -1,4 +1,4 @@
-//! The original interpreters, from conda-forge.
+//! The original interpreters, and a server that Debian lacks, from conda-forge.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -26,6 +26,11 @@ pub(super) fn python() -> Result<PathBuf> {
 /// The same with the packages that have a stand-in, in the versions of `tests/apps/originals/names`.
 pub(super) fn python_with_replaced_packages() -> Result<PathBuf> {
     install("replaced", &[PYTHON, "mysqlclient=2.2.8", "psutil=7.2.2"])
+}
+
+/// The same for MongoDB.
+pub(crate) fn mongodb() -> Result<PathBuf> {
+    install("mongodb", &["mongodb"])
 }
 
 fn install(name: &str, packages: &[&str]) -> Result<PathBuf> {

@@ -3,7 +3,7 @@
 
 mod buildah;
 mod buses;
-mod conda;
+pub(crate) mod conda;
 mod dash;
 mod jobs;
 mod node;
