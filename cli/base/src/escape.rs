@@ -26,6 +26,17 @@ pub fn strings(value: &Value, escape: fn(&str) -> String) -> Value {
     }
 }
 
+/// Removes the sequences that set colours and styles.
+pub fn without_colours(text: &str) -> String {
+    let mut parts = text.split("\x1b[");
+    let mut plain = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let rest = part.trim_start_matches(|it: char| it.is_ascii_digit() || it == ';');
+        plain.push_str(rest.strip_prefix('m').unwrap_or(part));
+    }
+    plain
+}
+
 fn except(text: &str, kept: &[char]) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
@@ -67,5 +78,10 @@ mod tests {
         let text = block(&value.to_string());
         assert!(!text.contains(is_control));
         assert_eq!(serde_json::from_str::<Value>(&text).ok(), Some(value));
+    }
+
+    #[test]
+    fn only_colours_are_removed() {
+        assert_eq!(super::without_colours("a \x1b[1;33mWARN\x1b[0m 5m"), "a WARN 5m");
     }
 }

@@ -153,7 +153,7 @@ async fn log_tail(client: &Client, task: &Task) -> CliResult<String> {
     let mut lines = Vec::<String>::new();
     while let Some(message) = stream.message().await? {
         for line in message.lines {
-            let text = String::from_utf8_lossy(&line.text);
+            let text = escape::without_colours(&String::from_utf8_lossy(&line.text));
             lines.push(text.chars().take(LOG_LINE_CHARS_MAX).collect());
         }
     }
