@@ -12,7 +12,12 @@ static int is_in_layer(const char *path) {
   char probe[PATH_BYTES_MAX + 32];
   unsigned long long number;
   sqlite3_randomness(sizeof number, &number);
-  int length = snprintf(probe, sizeof probe, "%.*s/.skep-%016llx", (int)(strrchr(path, '/') - path), path, number);
+  /* An image lacks a directory that is empty or that git ignores. */
+  snprintf(probe, PATH_BYTES_MAX, "%s", path);
+  do *strrchr(probe, '/') = 0;
+  while (*probe && access(probe, F_OK));
+  size_t length = strlen(probe);
+  length += sprintf(probe + length, "/.skep-%016llx", number);
   if (can_create(probe)) return 0;
   strcpy(probe + length, "-locks");
   return can_create(probe);

@@ -11,9 +11,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_intrusive::sync::{SharedSemaphore, SharedSemaphoreReleaser};
-use sqlx_core::rt;
 
-use crate::connection::ConnectionState;
+use crate::skep_rt as rt;
 
 /// Takes the place of `std::thread::Builder`.
 pub(crate) struct Builder;
@@ -44,14 +43,6 @@ impl Builder {
 /// method of the worker's shared state. This and `NoSharedDepth` give 0 for the one that is absent.
 pub(crate) struct NoDepth {
     pub(crate) transaction_depth: usize,
-}
-
-impl std::ops::Deref for ConnectionState {
-    type Target = NoDepth;
-
-    fn deref(&self) -> &NoDepth {
-        &NoDepth { transaction_depth: 0 }
-    }
 }
 
 pub(crate) trait NoSharedDepth {

@@ -19,7 +19,7 @@ const HOST: &str = "host.docker.internal";
 const ALL: &str = "'clients', 'inherited', 'log', 'sqlite', 'tls'";
 /// The edited crates whose versions other apps test.
 const ELSEWHERE: &str =
-    "diesel jsonwebtoken pq-sys r2d2 redis reqwest sqlx sqlx-sqlite trust-dns-resolver";
+    "diesel jsonwebtoken pq-sys r2d2 redis reqwest sqlx sqlx-core sqlx-sqlite trust-dns-resolver";
 const KILLS: usize = 100;
 const DOCKERFILE: &str = "FROM rust:1 AS build\nWORKDIR /src\nCOPY . .\nRUN cargo build --release\n\
     FROM debian:stable-slim\nWORKDIR /app\nCOPY page.txt .\n\
@@ -245,7 +245,7 @@ fn a_rust_server_works_with_earlier_generations_of_its_crates() -> Result<()> {
     };
     let rounds = [
         (&versions("sqlx", 0)?[0], "tokio-rustls", "'sqlx/macros'"),
-        (&versions("sqlx", 1)?[0], "async-std-rustls", ""),
+        (&versions("sqlx", 1)?[0], "async-std-rustls", "'sqlite'"),
         (&versions("sqlx", 0)?[1], "async-std-native-tls", "'sqlite'"),
         (&"0.8.6".to_owned(), "async-std", "'sqlite'"),
         (&versions("sqlx", 1)?[1], "async-std", "'sqlite'"),
@@ -307,6 +307,7 @@ fn a_rust_server_keeps_a_database_beside_its_code_on_a_volume_or_warns() -> Resu
     for (name, flags, expected, line) in [
         ("new", format!("{moved}=new.db"), "ok a", None),
         ("shipped", format!("{moved}=shipped.db"), "ok first a", Some("Using /data/shipped.db")),
+        ("nested", format!("{moved}=missing/new.db"), "ok a", None),
         ("mounted", format!("{moved}=/data/a.db"), "ok a", None),
         (
             "lost",

@@ -134,10 +134,11 @@ pub(crate) struct Adapter {
     module: String,
     #[serde(default)]
     root: String,
+    shares: Option<[String; 2]>,
     edits: Vec<Edit>,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Edit {
     file: String,
@@ -145,12 +146,22 @@ struct Edit {
     replace: String,
     #[serde(default)]
     is_repeated: bool,
+    #[serde(default)]
+    is_own: bool,
 }
 
 pub(crate) fn adapters() -> Result<Vec<Adapter>> {
     let mut all: BTreeMap<String, Vec<Adapter>> =
         toml::from_str(EDITS).map_err(|error| Error::new(format!("invalid edits: {error}")))?;
-    Ok(all.remove("crates").unwrap_or_default())
+    let mut all = all.remove("crates").unwrap_or_default();
+    for at in 0..all.len() {
+        let Some([name, directory]) = &all[at].shares else { continue };
+        let shared = all.iter().filter(|it| it.name == *name).flat_map(|it| &it.edits);
+        let moved = |it: &Edit| Edit { file: it.file.replacen("src/", directory, 1), ..it.clone() };
+        let shared = Vec::from_iter(shared.filter(|it| !it.is_own).map(moved));
+        all[at].edits.extend(shared);
+    }
+    Ok(all)
 }
 
 /// Reads lines such as `2|bytes v1.0.0|default,std (*)`, and keeps each crate once.
@@ -337,9 +348,6 @@ impl Package {
         let Self { name, version, features, .. } = self;
         if let Some([.., reason, fix]) = self.obstacle() {
             return Some(((*reason).to_owned(), (*fix).to_owned()));
-        } else if name == "sqlx-core" && features.contains("sqlite") {
-            // From 0.7 on, the driver is a crate of its own.
-            return Some((THREADS.to_owned(), "use sqlx 0.7 or later for SQLite".to_owned()));
         } else if name == "libsqlite3-sys" && features.iter().any(|it| it.contains("sqlcipher")) {
             return Some((NO_OPENSSL.to_owned(), "use SQLite without SQLCipher".to_owned()));
         }
@@ -366,7 +374,7 @@ impl Adapter {
 
     /// Edits the text files of a crate, which are keyed by their paths in it.
     pub(crate) fn apply(&self, version: &Version, files: &mut Texts) -> Result<()> {
-        for Edit { file, find, replace, is_repeated } in &self.edits {
+        for Edit { file, find, replace, is_repeated, .. } in &self.edits {
             let is_meant =
                 |path: &str| path == file || (file.ends_with('/') && path.starts_with(file));
             let mut count = 0;

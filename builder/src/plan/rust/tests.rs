@@ -102,9 +102,9 @@ fn a_crate_that_cannot_work_is_named_with_its_fix() {
         ),
         ("1|reqwest v0.13.2|", "reqwest 0.13.2 has no sockets for WASI: run `cargo update`"),
         (
-            "1|sqlx v0.6.3| / 2|sqlx-core v0.6.3|sqlite",
-            "sqlx-core 0.6.3 (for sqlx) starts threads, which WASI lacks: \
-             use sqlx 0.7 or later for SQLite",
+            "1|sqlx v0.5.13| / 2|sqlx-core v0.5.13|sqlite",
+            "sqlx-core 0.5.13 (for sqlx) is older than 0.6.3, the first that Skep adapts: \
+             run `cargo update`, and if that is not enough, use a newer sqlx",
         ),
         (
             "1|libsqlite3-sys v0.30.1|bundled,bundled-sqlcipher",
