@@ -1,5 +1,7 @@
 //! What a file's name says about it. Every list of a project's files uses these rules.
 
+use std::path::Path;
+
 pub(crate) const INDEX: &str = "index.html";
 pub(crate) const DOCKERIGNORE: &str = ".dockerignore";
 pub(crate) const NPM_LOCKS: [&str; 6] = [
@@ -72,6 +74,11 @@ pub(crate) fn is_database(name: &str) -> bool {
     [".db", ".db3", ".sqlite", ".sqlite3"].iter().any(|end| journal.unwrap_or(name).ends_with(end))
 }
 
+/// Whether projects often keep their SQLite databases in this directory.
+pub(crate) fn is_for_databases(directory: &Path) -> bool {
+    ["data", "database", "db", "sqlite", "storage"].iter().any(|it| directory == Path::new(it))
+}
+
 pub(crate) fn is_compose_file(name: &str) -> bool {
     name.trim_start_matches("docker-").starts_with("compose.") && is_yaml(name)
 }
@@ -94,10 +101,7 @@ pub(crate) fn is_key(text: &str) -> bool {
 }
 
 /// The names of the project in a directory, as in an image's: its own, its manifest's and its repository's.
-pub(crate) fn of_project(
-    directory: &std::path::Path,
-    text: impl Fn(&str) -> String,
-) -> Vec<String> {
+pub(crate) fn of_project(directory: &Path, text: impl Fn(&str) -> String) -> Vec<String> {
     let package: serde_json::Value =
         serde_json::from_str(&text("package.json")).unwrap_or_default();
     let python: serde_json::Value = toml::from_str(&text("pyproject.toml")).unwrap_or_default();

@@ -48,7 +48,8 @@ pub(super) async fn artifact(job: &Job<'_>, facts: &Facts, of: Request<'_>) -> R
     if !is_adapted || job.docker.placement.is_some() {
         return Ok(Artifact::Component(component));
     }
-    let facts = Facts::read(&facts.root, Purpose::Build, &scope::of_project(CARGO))?;
+    let facts = Facts::read(&facts.root, Purpose::Build, &scope::of_server(job.is_development))?;
+    let of = Request { starts_from_local_data: job.is_development, ..of };
     sources::with_data(job, &facts, of, component, rust::is_data)
 }
 
@@ -121,7 +122,7 @@ pub(super) fn keep_lines(job: &Job<'_>, command: &mut Command) {
         ("CARGO_PROFILE_RELEASE_DEBUG", "line-tables-only"),
         ("CARGO_PROFILE_RELEASE_STRIP", "none"),
     ];
-    if job.keeps_lines && settings.iter().all(|(name, _)| job.variable(name).is_none()) {
+    if job.is_development && settings.iter().all(|(name, _)| job.variable(name).is_none()) {
         command.envs(settings);
     }
 }
@@ -270,7 +271,12 @@ async fn nested(job: &Job<'_>, facts: &Facts) -> Vec<Built> {
 fn candidates(metadata: &Value, own: &Path, target: &str) -> Vec<Built> {
     let mut all = Vec::new();
     for package in metadata["packages"].as_array().into_iter().flatten() {
-        let targets = package["targets"].as_array().into_iter().flatten();
+        let targets = Vec::from_iter(package["targets"].as_array().into_iter().flatten());
+        // Cargo does not build a binary whose features are off.
+        let is_optional = |it: &Value| it["kind"][0] == "bin" && !has_features(package, it);
+        let has_other = target.is_empty()
+            && targets.iter().any(|it| it["kind"][0] == "bin" && !is_optional(it));
+        let targets = targets.into_iter().filter(|it| !(has_other && is_optional(it)));
         all.extend(targets.filter_map(|it| candidate(it, package["manifest_path"].as_str()?)));
     }
     let has_program = all.iter().any(|it| it.file == own && it.example.is_none());
@@ -279,6 +285,20 @@ fn candidates(metadata: &Value, own: &Path, target: &str) -> Vec<Built> {
     });
     all.order_by_key(|it| it.example.is_some());
     all
+}
+
+/// Whether a package's default features may include those that its target requires.
+fn has_features(package: &Value, target: &Value) -> bool {
+    let list = |it: &Value| it.as_array().cloned().unwrap_or_default();
+    let (mut enabled, mut rest) = (Vec::new(), vec![Value::from("default")]);
+    while let Some(name) = rest.pop() {
+        if !enabled.contains(&name) {
+            rest.extend(list(&package["features"][name.as_str().unwrap_or_default()]));
+            enabled.push(name);
+        }
+    }
+    let is_own = |it: &&Value| package["features"][it.as_str().unwrap_or_default()].is_array();
+    list(&target["required-features"]).iter().filter(is_own).all(|it| enabled.contains(it))
 }
 
 pub(super) async fn lacks_target(job: &Job<'_>, target: &str) -> bool {
@@ -370,6 +390,18 @@ mod tests {
             let all = candidates(&metadata, Path::new(CARGO), target);
             assert_eq!(Vec::from_iter(all.into_iter().map(|it| it.name)).join(" "), expected);
         }
+    }
+
+    #[test]
+    fn a_binary_whose_features_are_off_is_no_candidate_beside_another() {
+        let metadata = serde_json::json!({"packages": [{"manifest_path": CARGO,
+            "features": {"default": ["x"], "x": ["on"], "on": [], "off": []},
+            "targets": [
+                {"kind": ["bin"], "name": "a", "required-features": ["on"]},
+                {"kind": ["bin"], "name": "b", "required-features": ["off"]}]}]});
+        let names = |target| candidates(&metadata, Path::new(CARGO), target).into_iter();
+        assert_eq!(Vec::from_iter(names("").map(|it| it.name)), ["a"]);
+        assert_eq!(names("b").count(), 2);
     }
 
     #[test]

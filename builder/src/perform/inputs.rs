@@ -399,7 +399,7 @@ mod tests {
             docker: crate::Docker::default(),
             is_quiet: false,
             may_ask: false,
-            keeps_lines: false,
+            is_development: false,
             note: |_| {},
             services: &[],
             name: "web",

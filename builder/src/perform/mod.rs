@@ -36,6 +36,7 @@ use crate::diagnostics::{ACCEPT_ARGUMENT, Error, Origin, Report, Result, Unknown
 use crate::facts::{Facts, Purpose};
 use crate::plan::dockerfile::choice::DOCKERFILE_ARGUMENT;
 use crate::plan::stack::exports::Role;
+use crate::plan::stack::withheld;
 use crate::plan::{self, Plan, Request, Service, marker, scope};
 
 pub const INSTALL_RUST_TARGET: &str = "rustup target add wasm32-wasip2";
@@ -65,8 +66,8 @@ pub struct Job<'a> {
     pub is_quiet: bool,
     /// A user at the terminal can answer a question.
     pub may_ask: bool,
-    /// Rust code gets debug information, whatever its profile says.
-    pub keeps_lines: bool,
+    /// `skep up` runs it. Rust code gets debug information whatever its profile says, and its local databases.
+    pub is_development: bool,
     pub note: Note,
 }
 
@@ -138,6 +139,13 @@ pub fn compose_file(marker: &Path, tenant: Option<&str>) -> Result<String> {
     let sources =
         plan::rust::names_tokio(&facts).then(|| read(plan::component::CARGO)).transpose()?;
     plan::stack::generated::compose_file(&facts, sources.as_ref().unwrap_or(&facts), tenant)
+}
+
+/// Those of the shell's variables that the code of the Rust or Go server in `directory` names.
+pub fn named_variables(directory: &Path, names: Vec<String>) -> Result<Vec<String>> {
+    let read = |target| Facts::read(directory, Purpose::Build, &scope::of_project(target));
+    let Some(language) = withheld::language(&read("")?) else { return Ok(Vec::new()) };
+    Ok(withheld::variables(&read(plan::component::CARGO)?, language, names))
 }
 
 impl Job<'_> {
@@ -318,6 +326,7 @@ impl Job<'_> {
             private,
             contexts,
             start: self.docker.start,
+            starts_from_local_data: false,
         }
     }
 

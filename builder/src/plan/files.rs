@@ -8,6 +8,7 @@
 //! | installed packages, caches and editors' backups | no |
 //! | matched by `.dockerignore`, with Docker's rules | no |
 //! | ignored by git, and not a build's output | only if `.dockerignore` has `!` and a pattern for it |
+//! | a SQLite database that git ignores | also for a Rust server with a volume, under `skep up` |
 //! | a link | as a copy, if its target would be; one that leaves the project is an error |
 
 mod outputs;
@@ -51,6 +52,8 @@ pub(super) struct Selector<'a> {
     rules: Cow<'a, Rules>,
     /// By canonical path.
     private: BTreeMap<PathBuf, Origin>,
+    /// Also the databases that git ignores.
+    pub(super) keeps_databases: bool,
 }
 
 enum Verdict {
@@ -88,7 +91,8 @@ impl<'a> Selector<'a> {
         if rules.ignoring(&root.join(INDEX)).is_some() {
             rules.to_mut().allow(root);
         }
-        Ok(Self { facts, root, content, rules, private: project.compose_secrets.clone() })
+        let private = project.compose_secrets.clone();
+        Ok(Self { facts, root, content, rules, private, keeps_databases: false })
     }
 
     /// Whether an image of the whole project may have a path below `directory`.
@@ -96,7 +100,7 @@ impl<'a> Selector<'a> {
         let rules = facts.dockerignore.as_ref().map(Cow::Borrowed).unwrap_or_default();
         let (root, private) = (Path::new(""), BTreeMap::new());
         let content = if facts.is_linked(directory) { content } else { Content::Sources };
-        let selector = Selector { facts, root, content, rules, private };
+        let selector = Selector { facts, root, content, rules, private, keeps_databases: false };
         !matches!(selector.judge(directory, directory, &[]), Ok((Verdict::Omit(_), _)))
     }
 
@@ -213,9 +217,15 @@ impl<'a> Selector<'a> {
         }
         let local = outputs::local_rule(self.facts, self.root, real, |it| self.rules.asks_for(it));
         let is_searched = || {
-            self.facts.has_directory(real) && self.rules.exceptions().any(|it| it.starts_with(real))
+            let is_listed = matches!(entry.kind, Kind::Directory { names: Some(Ok(_)), .. });
+            (self.facts.has_directory(real)
+                && self.rules.exceptions().any(|it| it.starts_with(real)))
+                || (self.keeps_databases && is_listed && names::is_for_databases(real))
         };
-        match local.filter(|_| self.content == Content::Sources) {
+        let is_kept = self.keeps_databases
+            && names::is_database(&real.to_string_lossy())
+            && self.facts.has_file(real);
+        match local.filter(|_| self.content == Content::Sources && !is_kept) {
             None => Verdict::Keep,
             Some(_) if is_searched() => Verdict::Search,
             Some(origin) => Verdict::Omit(Reason::Local(origin.clone())),

@@ -75,6 +75,8 @@ pub(crate) struct Request<'a> {
     pub(crate) contexts: &'a [PathBuf],
     /// What a Dockerfile or the service's command starts.
     pub(crate) start: Option<&'a Start>,
+    /// The databases that the developer has set up are copied to the service's volume, if it has one.
+    pub(crate) starts_from_local_data: bool,
 }
 
 /// A service of the stack. It shows whether a process or a variable that the project declares is there.
@@ -245,5 +247,10 @@ pub(crate) fn sources(
     let mut selector = Selector::new(facts, facts, Path::new(""), Content::Sources)?;
     selector.keep_private(outputs, &Origin::Default);
     selector.keep_private(request.private, &Origin::file("the compose file"));
-    selector.select(report)
+    selector.keeps_databases = request.starts_from_local_data && sqlite::has_volume(request);
+    let files = selector.select(report)?;
+    if selector.keeps_databases {
+        sqlite::note_local(facts, &files, report);
+    }
+    Ok(files)
 }

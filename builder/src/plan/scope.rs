@@ -35,6 +35,12 @@ pub(crate) fn of_project(target: &str) -> impl Fn(&Facts, &Path) -> bool {
     }
 }
 
+/// The predicate for the files beside a Rust server, if need be with the ignored directories that may have its databases.
+pub(crate) fn of_server(has_databases: bool) -> impl Fn(&Facts, &Path) -> bool {
+    let usual = of_project(component::CARGO);
+    move |facts, path| (has_databases && names::is_for_databases(path)) || usual(facts, path)
+}
+
 /// The predicate for a site at `root` that a script has just written.
 pub(crate) fn of_site(root: &Path) -> impl Fn(&Facts, &Path) -> bool {
     move |facts, path| {

@@ -90,6 +90,25 @@ pub(super) fn share(facts: &Facts, launch: &mut Launch) {
     }
 }
 
+pub(super) fn has_volume(request: Request<'_>) -> bool {
+    request.services.iter().any(|it| it.variables.contains(VARIABLE))
+}
+
+/// Names the databases among `files` that git ignores.
+pub(super) fn note_local(facts: &Facts, files: &Selection, report: &mut Report) {
+    for (name, path) in &files.entries {
+        let is_local = facts.entry(path).is_some_and(|it| it.ignored.is_some() && !it.is_tracked);
+        let name = name.display().to_string();
+        let is_journal = name.rsplit('.').next().is_some_and(|it| it.contains('-'));
+        if is_local && names::is_database(&name) && !is_journal {
+            report.note(format!(
+                "A new volume starts from a copy of {name}, which git ignores; \
+                 for a swarm, add `!{name}` to {DOCKERIGNORE}"
+            ));
+        }
+    }
+}
+
 /// Leaves out the databases that the developer's own runs have created. Without the volume, an app can
 /// only read the image's file, so that stays.
 pub(super) fn omit_local(
@@ -105,7 +124,6 @@ pub(super) fn omit_local(
         || python::sources(facts).any(|text| {
             text.contains(".create_all(") || text.to_lowercase().contains("create table")
         });
-    let has_volume = request.services.iter().any(|it| it.variables.contains(VARIABLE));
     let is_asked_for = |path: &Path| {
         facts.entry(path).is_some_and(|it| it.is_tracked)
             || facts.dockerignore.as_ref().is_ok_and(|rules| rules.asks_for(path))
@@ -116,7 +134,7 @@ pub(super) fn omit_local(
             return true;
         }
         let origin = Origin::file(&name);
-        if creates_tables && has_volume {
+        if creates_tables && has_volume(request) {
             report.choose("private", &name, &origin);
             report.note(format!(
                 "Leaving out the local database {name}; to start from it, add `!{name}` to {DOCKERIGNORE}"

@@ -49,7 +49,7 @@ struct Builds {
     contexts: Vec<PathBuf>,
     unknowns: Rc<Unknowns>,
     may_ask: bool,
-    keeps_lines: bool,
+    is_development: bool,
 }
 
 struct Image {
@@ -324,7 +324,7 @@ impl Builds {
             contexts: Vec::new(),
             unknowns: found.unknowns.clone(),
             may_ask: found.may_ask,
-            keeps_lines: found.is_development,
+            is_development: found.is_development,
         };
         for (name, service) in &found.loaded.project.services.clone() {
             let Some(context) = context(&found.dir, &service.build) else { continue };
@@ -387,7 +387,7 @@ impl Builds {
             unchanged: Unchanged::Skip,
             is_quiet: false,
             may_ask: self.may_ask,
-            keeps_lines: self.keeps_lines,
+            is_development: self.is_development,
             note: schedule::note,
         }
     }
@@ -406,10 +406,10 @@ impl Builds {
                 let is_quiet = are_in_other_contexts(edited, &image.context, &self.contexts);
                 let job = Job { unchanged, is_quiet, ..self.job(image, files) };
                 let artifact = job.run().await.map_err(skep_api::Error::from)?;
-                let (contexts, keeps_lines) = (&self.contexts, self.keeps_lines);
+                let (contexts, is_development) = (&self.contexts, self.is_development);
                 let unknowns = &*self.unknowns;
                 let composer =
-                    Composer { images, contexts, files, unknowns, unchanged, keeps_lines };
+                    Composer { images, contexts, files, unknowns, unchanged, is_development };
                 Box::pin(composer.complete(&image.name, artifact, &image.parts)).await
             });
             let parts = image.parts.iter().filter_map(|part| part.path.as_ref());

@@ -16,6 +16,7 @@ mod node;
 mod override_file;
 mod show;
 mod status;
+mod variables;
 mod watch;
 
 use std::fs::File;
@@ -266,6 +267,7 @@ impl Deployer<'_> {
         builds::set_target(found, target, &[])?;
         (found.may_ask, found.is_development) = (may_ask(), true);
         found.build_files.private.extend(supplied.files().map(Path::to_owned));
+        variables::inherit(found)?;
         // Before the build, which may take minutes.
         Box::pin(survey(client, stack).check(found)).await?;
         supplied.apply(client, &found.loaded.project).await?;

@@ -18,7 +18,7 @@ pub mod single_node;
 mod sources;
 #[cfg(test)]
 mod tests;
-mod withheld;
+pub(crate) mod withheld;
 
 use std::path::{Path, PathBuf};
 

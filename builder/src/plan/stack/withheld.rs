@@ -1,4 +1,4 @@
-//! The settings that a compiled server reads, and that no image has because they may hold passwords.
+//! The settings that a compiled server reads, and that no image has because they may hold passwords: files, and the shell's variables.
 
 use std::path::Path;
 
@@ -6,13 +6,18 @@ use serde_json::{Value, json};
 
 use crate::facts::Facts;
 use crate::formats::names;
+use crate::plan::follow::is_among;
+use crate::plan::rust;
 
 /// Those of the files that count as settings if git ignores them.
 const EXTENSIONS: [&str; 5] = ["ini", "json", "toml", "yaml", "yml"];
 /// What is not a part of the server.
 const OTHER_CODE: [&str; 6] = ["build.rs", "examples", "target", "tests", "vendor", "xtask"];
+/// The first words of the variables that describe this machine or its tools.
+const OF_MACHINE: &str =
+    "CARGO CI HOME HOSTNAME LANG LC LOGNAME PATH PWD SHELL SKEP SSH SSL TERM TMPDIR USER XDG";
 
-pub(super) struct Language {
+pub(crate) struct Language {
     extension: &'static str,
     manifest: &'static str,
     /// A project with one of these libraries reads `defaults` without naming them.
@@ -33,19 +38,43 @@ pub(super) const RUST: Language = Language {
     defaults: &[".env"],
 };
 
-/// Gives those files to the generated services as secrets, at their own paths.
-pub(super) fn add_secrets(facts: &Facts, language: &Language, compose: &mut Value) {
+pub(crate) fn language(facts: &Facts) -> Option<&'static Language> {
+    (rust::names_tokio(facts).then_some(&RUST)).or(facts.has_file(GO.manifest).then_some(&GO))
+}
+
+/// The texts of the server's own files, joined.
+fn text_of(facts: &Facts, is_wanted: &dyn Fn(&Path) -> bool) -> String {
     let is_own = |path: &&Path| {
         !path.to_string_lossy().ends_with("_test.go")
             && !OTHER_CODE.iter().any(|it| path.starts_with(it))
     };
-    let text_of = |is_wanted: &dyn Fn(&Path) -> bool| {
-        let paths = facts.paths().filter(is_own).filter(|it| is_wanted(it));
-        String::from_iter(paths.filter_map(|it| facts.text(it)))
-    };
-    let code =
-        text_of(&|it| it.extension() == Some(language.extension.as_ref())).replace('`', "\"");
-    let manifests = text_of(&|it| it.ends_with(language.manifest));
+    let paths = facts.paths().filter(is_own).filter(|it| is_wanted(it));
+    String::from_iter(paths.filter_map(|it| facts.text(it)))
+}
+
+fn code_of(facts: &Facts, language: &Language) -> String {
+    text_of(facts, &|it| it.extension() == Some(language.extension.as_ref())).replace('`', "\"")
+}
+
+/// Those of `names` that the code has as a string, or whose first word it gives a library as the prefix.
+pub(crate) fn variables(facts: &Facts, language: &Language, mut names: Vec<String>) -> Vec<String> {
+    let code = code_of(facts, language);
+    let upper = code.to_uppercase().replace("PREFIXED(", "PREFIX(").replace("_\")", "\")");
+    names.retain(|name| {
+        let first = name.split('_').next().unwrap_or_default();
+        let is_named = code.contains(&format!("\"{name}\""))
+            || (first != name && upper.contains(&format!("PREFIX(\"{first}\")")));
+        is_named
+            && first.starts_with(|it: char| it.is_ascii_uppercase())
+            && !is_among(OF_MACHINE, first)
+    });
+    names
+}
+
+/// Gives the files to the generated services as secrets, at their own paths.
+pub(super) fn add_secrets(facts: &Facts, language: &Language, compose: &mut Value) {
+    let code = code_of(facts, language);
+    let manifests = text_of(facts, &|it| it.ends_with(language.manifest));
     let has_library = language.libraries.iter().any(|name| manifests.contains(name));
     let mut secrets = Vec::new();
     for file in facts.paths().filter(|it| is_withheld(facts, it)).filter_map(Path::to_str) {

@@ -33,7 +33,7 @@ pub(in crate::stack) fn adapt(found: &mut Found, stack: &str) {
             unchanged: Unchanged::Skip,
             is_quiet: true,
             may_ask: false,
-            keeps_lines: false,
+            is_development: false,
             note: out::note,
         };
         match job.launch() {

@@ -56,7 +56,7 @@ pub(super) struct Composer<'a> {
     pub(super) files: &'a BuildFiles,
     pub(super) unknowns: &'a Unknowns,
     pub(super) unchanged: Unchanged,
-    pub(super) keeps_lines: bool,
+    pub(super) is_development: bool,
 }
 
 /// Whether a command may run the builds of paths.
@@ -95,8 +95,8 @@ pub(super) async fn compose_ready_made(
     built: &mut BTreeMap<String, Artifact>,
 ) -> CliResult<()> {
     let (files, unchanged) = (&found.build_files, Unchanged::Skip);
-    let (unknowns, keeps_lines) = (&*found.unknowns, found.is_development);
-    let composer = Composer { images, contexts: &[], files, unknowns, unchanged, keeps_lines };
+    let (unknowns, is_development) = (&*found.unknowns, found.is_development);
+    let composer = Composer { images, contexts: &[], files, unknowns, unchanged, is_development };
     for (name, service) in &mut found.loaded.project.services {
         let parts = parts_of(&found.dir, service);
         let waits = paths == Paths::Skip && parts.iter().any(|part| part.path.is_some());
@@ -215,7 +215,7 @@ impl Composer<'_> {
             unchanged: self.unchanged,
             is_quiet: false,
             may_ask: false,
-            keeps_lines: self.keeps_lines,
+            is_development: self.is_development,
             note: super::schedule::note,
         };
         match Box::pin(job.run()).await.map_err(skep_api::Error::from)? {
