@@ -9,7 +9,7 @@ use crate::{ManageConnection, PoolInternals, SharedPool};
 
 type Job = Box<dyn FnOnce() + Send>;
 
-const ALL_IN_USE: &str = "all connections are in use, and a task has no other thread that could return one";
+const ALL_IN_USE: &str = "all connections are in use, and a task has no other thread that could return one; raise max_size";
 
 #[derive(Default)]
 pub struct Jobs {

@@ -6,6 +6,8 @@
 #define SQLITE_EXTRA_INIT skep_start_sqlite
 #define SQLITE_OMIT_LOAD_EXTENSION 1
 #define LONGDOUBLE_TYPE double
+/* Before 3.42, it would otherwise sleep in whole seconds. */
+#define HAVE_USLEEP 1
 
 /* SQLite is compiled as for Unix. Before 3.41 it does not know WASI, and some later versions cannot read a database in WAL mode there. */
 #define _GNU_SOURCE 1

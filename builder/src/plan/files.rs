@@ -174,6 +174,10 @@ impl<'a> Selector<'a> {
         let Some(entry) = self.facts.entry(path) else {
             return Ok((Verdict::Omit(Reason::Clutter), path.to_owned()));
         };
+        let rule = path.parent().and_then(|it| self.only_databases_in(it));
+        if let Some(origin) = rule.filter(|_| !is_database(path, entry)) {
+            return Ok((Verdict::Omit(Reason::Local(origin.clone())), path.to_owned()));
+        }
         let has_exceptions = self.rules.exceptions().next().is_some();
         let is_listable = matches!(entry.kind, Kind::Directory { names: None | Some(Ok(_)), .. });
         let verdict = match (self.exclusion(path, entry), self.rules.ignoring(named)) {
@@ -203,6 +207,15 @@ impl<'a> Selector<'a> {
         inside.map(Path::to_owned).ok_or_else(|| invalid_link(&self.facts.root.join(named), target))
     }
 
+    /// Git's rule for a directory, if that is searched for nothing but databases.
+    fn only_databases_in(&self, directory: &Path) -> Option<&'a Origin> {
+        let is_searched = self.keeps_databases
+            && names::is_for_databases(directory)
+            && !self.rules.exceptions().any(|it| it.starts_with(directory));
+        is_searched.then_some(())?;
+        outputs::local_rule(self.facts, self.root, directory, |it| self.rules.asks_for(it))
+    }
+
     fn judge_target(&self, real: &Path, named: &Path) -> Verdict {
         let Some(entry) = self.facts.entry(real) else { return Verdict::Omit(Reason::Clutter) };
         let ignored = || self.rules.ignoring(real).map(Reason::Ignored);
@@ -216,15 +229,12 @@ impl<'a> Selector<'a> {
             return Verdict::Omit(Reason::Key);
         }
         let local = outputs::local_rule(self.facts, self.root, real, |it| self.rules.asks_for(it));
+        let is_listed = matches!(entry.kind, Kind::Directory { names: Some(Ok(_)), .. });
         let is_searched = || {
-            let is_listed = matches!(entry.kind, Kind::Directory { names: Some(Ok(_)), .. });
-            (self.facts.has_directory(real)
-                && self.rules.exceptions().any(|it| it.starts_with(real)))
-                || (self.keeps_databases && is_listed && names::is_for_databases(real))
+            self.facts.has_directory(real) && self.rules.exceptions().any(|it| it.starts_with(real))
+                || (is_listed && self.only_databases_in(real).is_some())
         };
-        let is_kept = self.keeps_databases
-            && names::is_database(&real.to_string_lossy())
-            && self.facts.has_file(real);
+        let is_kept = self.keeps_databases && is_database(real, entry);
         match local.filter(|_| self.content == Content::Sources && !is_kept) {
             None => Verdict::Keep,
             Some(_) if is_searched() => Verdict::Search,
@@ -248,6 +258,11 @@ impl<'a> Selector<'a> {
         });
         origin.map(Reason::Private)
     }
+}
+
+fn is_database(path: &Path, entry: &Entry) -> bool {
+    let is_file = entry.link.is_none() && matches!(entry.kind, Kind::File { .. });
+    is_file && names::is_database(&path.to_string_lossy())
 }
 
 fn explain(reason: Reason, path: &Path, local: &mut Vec<String>, report: &mut Report) {

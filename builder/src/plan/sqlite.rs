@@ -102,7 +102,7 @@ pub(super) fn note_local(facts: &Facts, files: &Selection, report: &mut Report) 
         let is_journal = name.rsplit('.').next().is_some_and(|it| it.contains('-'));
         if is_local && names::is_database(&name) && !is_journal {
             report.note(format!(
-                "A new volume starts from a copy of {name}, which git ignores; \
+                "Only a new volume starts from a copy of {name}, which git ignores; \
                  for a swarm, add `!{name}` to {DOCKERIGNORE}"
             ));
         }

@@ -15,8 +15,8 @@ use crate::waits::Waits;
 
 /// Enough for a panic message or the end of a stack trace.
 const LOG_LINES_MAX: usize = 10;
-/// Go prints a panic's message before its stack trace, so this many lines are searched for it.
-const TRACE_LINES_MAX: u64 = 200;
+/// Go prints a panic's message before its stack trace, which has up to 100 frames of two lines.
+const TRACE_LINES_MAX: u64 = 300;
 /// A log line may be far longer than a screen.
 const LOG_LINE_CHARS_MAX: usize = 500;
 /// The task's node may be unreachable, and the error is useful without its log.

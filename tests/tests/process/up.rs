@@ -378,7 +378,7 @@ services:
   db: {{image: postgres, ports: ['{port}:5432'], networks: [back], healthcheck: {{disable: true}},
     x-skep: {{external: ['5432=host.docker.internal:{port}']}}}}
   web: {{build: app.wasm, networks: [back], stop_grace_period: 1ms, env_file: .env,
-    command: [talk, 127.0.0.1, '{port}', '', obey, '7']}}"
+    command: [talk, 127.0.0.1, '5432', '', obey, '7']}}"
     );
     fs::copy(guest("rt-acts")?, project.at("app.wasm"))?;
     fs::write(project.at("compose.yaml"), compose)?;

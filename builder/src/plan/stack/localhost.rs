@@ -1,7 +1,7 @@
 //! Servers on the developer's machine. A project that is developed without containers finds them at
 //! `localhost`, and often has a compose file that starts nothing else.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde_json::json;
 use skep_api::{KnownServer, map_of};
@@ -9,7 +9,7 @@ use skep_compose::{Build, Condition, Dependency, Healthcheck, Project, Service};
 
 use super::Stack;
 use super::containers::is_container;
-use super::override_file::HOST;
+use super::override_file::{HOST, host_ports};
 
 /// The name of the service that tasks reach on their own loopback.
 const NAME: &str = "localhost";
@@ -56,7 +56,8 @@ pub fn expected_by(stack: &Stack<'_>, ports: &[u16]) -> Vec<(String, String)> {
         let mut hosts = value.split(|it| "@/= \"'()?;,".contains(it));
         hosts.any(|host| match host.split_once(':') {
             Some((host, port)) => {
-                LOOPBACK.contains(&host) && port.parse().is_ok_and(|it| ports.contains(&it))
+                let is_known = port.parse().is_ok_and(|it| ports.contains(&it));
+                LOOPBACK.contains(&host) && (is_known || (is_server && !value.contains("http")))
             }
             None => LOOPBACK.contains(&host) && is_server,
         })
@@ -72,19 +73,38 @@ pub fn expected_by(stack: &Stack<'_>, ports: &[u16]) -> Vec<(String, String)> {
         let (name, _) = all.into_iter().find(|(name, value)| names_server(name, value))?;
         Some((service_name.clone(), name.to_owned()))
     });
-    found.filter(|_| !ports.is_empty()).collect()
+    found.filter(|_| !has_sidecar(stack.project)).collect()
+}
+
+fn has_sidecar(project: &Project) -> bool {
+    project.services.iter().any(|(name, service)| {
+        let mut aliases = service.networks.values().flatten().flat_map(|it| &it.aliases);
+        name == NAME || aliases.any(|it| it == NAME)
+    })
+}
+
+/// The machine's port for each one that a task may expect: the `allowed` ones, those that bound
+/// servers publish, and their ports in the container, since an override file may publish others.
+pub fn ports(project: &Project, allowed: &[u16]) -> BTreeMap<u16, u16> {
+    let bound = host_ports(project);
+    let external = project.services.values().filter(|it| it.is_external());
+    let inner = external.flat_map(|it| &it.ports).filter_map(|it| {
+        let published = u16::try_from(it.published).ok().filter(|it| bound.contains(it))?;
+        Some((u16::try_from(it.target).ok()?, published))
+    });
+    map_of(inner.chain(allowed.iter().chain(&bound).map(|it| (*it, *it))))
 }
 
 /// Adds an external service that leads these ports of `localhost` to the node's machine. Returns the
 /// ports that it took. It takes none if the stack has internal networks or egress rules, which it would bypass.
-pub fn forward(project: &mut Project, ports: &[u16]) -> Vec<u16> {
+pub fn forward(project: &mut Project, ports: &BTreeMap<u16, u16>) -> Vec<u16> {
     let has_rules = |service: &Service| {
-        service.networks.values().flatten().flat_map(|it| &it.aliases).any(|it| it == NAME)
-            || service.extensions.0.get("x-skep").is_some_and(|it| !it["egress"].is_null())
+        service.extensions.0.get("x-skep").is_some_and(|it| !it["egress"].is_null())
             || service.deploy.labels.contains_key("skep.egress")
     };
     let is_restricted = project.networks.values().any(|it| it.internal)
-        || project.services.iter().any(|it| it.0 == NAME || has_rules(it.1));
+        || project.services.values().any(has_rules)
+        || has_sidecar(project);
     if ports.is_empty() || is_restricted {
         return Vec::new();
     }
@@ -96,12 +116,12 @@ pub fn forward(project: &mut Project, ports: &[u16]) -> Vec<u16> {
         let first = Dependency { service: name, condition, restart: false, required: true };
         service.depends_on.0.push(first);
     }
-    let ports = Vec::from_iter(BTreeSet::from_iter(ports).into_iter().copied().take(PORTS_MAX));
-    let addresses = Vec::from_iter(ports.iter().map(|port| format!("{port}={HOST}:{port}")));
+    let ports = ports.iter().take(PORTS_MAX);
+    let addresses = Vec::from_iter(ports.clone().map(|(own, port)| format!("{own}={HOST}:{port}")));
     // The app may not need a server that is down.
     let healthcheck = Some(Healthcheck { disable: true, ..Healthcheck::default() });
     let mut service = Service { healthcheck, networks, ..Service::default() };
     service.extensions.0.insert("x-skep".to_owned(), json!({ "external": addresses }));
     project.services.insert(NAME.to_owned(), service);
-    ports
+    ports.map(|it| *it.0).collect()
 }

@@ -18,7 +18,7 @@ pub mod single_node;
 mod sources;
 #[cfg(test)]
 mod tests;
-pub(crate) mod withheld;
+pub mod withheld;
 
 use std::path::{Path, PathBuf};
 

@@ -158,12 +158,13 @@ fn localhost_leads_to_the_machine_unless_the_stack_has_its_own_rules() {
         let own = load(&format!("a: {{image: a, {setting}}}"));
         let mut project = own.clone();
         assert!(
-            localhost::forward(&mut project, &[5432]).is_empty() && project == own,
+            localhost::forward(&mut project, &[(5432, 5432)].into()).is_empty() && project == own,
             "{setting}"
         );
     }
-    let ports = Vec::from_iter((1..=20).chain([1]));
-    assert_eq!(localhost::forward(&mut load("a: {image: a}"), &ports), &ports[..16]);
+    let (mut project, allowed) = (load("a: {image: a}"), Vec::from_iter((1..=20).chain([1])));
+    let ports = localhost::ports(&project, &allowed);
+    assert_eq!(localhost::forward(&mut project, &ports), &allowed[..16]);
 }
 
 #[test]
@@ -171,6 +172,7 @@ fn a_built_service_expects_localhost_if_a_setting_names_a_server_there() {
     let directory = tempfile::tempdir().unwrap();
     for (line, environment, expected) in [
         ("DB_HOST=127.0.0.1", "", true),
+        ("REDIS_URL=redis://localhost:6379", "", true),
         ("export URL='postgres://a:b@localhost:5432/c'", "", true),
         ("DSN=a:b@tcp(localhost:5432)/c", "", true),
         ("", "PG: host=localhost user=a", true),
@@ -183,4 +185,11 @@ fn a_built_service_expects_localhost_if_a_setting_names_a_server_there() {
         let stack = stack(directory.path().to_str().unwrap(), &project);
         assert_eq!(!localhost::expected_by(&stack, &[5432]).is_empty(), expected, "{line}");
     }
+}
+
+#[test]
+fn an_exported_value_keeps_its_meaning_in_a_task() {
+    assert_eq!(withheld::in_task("sqlite:///home/a/b.db", "/home/a").unwrap(), "sqlite:///b.db");
+    assert_eq!(withheld::in_task("http://a/", "/").unwrap(), "http://a/");
+    assert_eq!(withheld::in_task("a{{b", "/"), None);
 }

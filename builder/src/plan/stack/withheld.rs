@@ -13,9 +13,11 @@ use crate::plan::rust;
 const EXTENSIONS: [&str; 5] = ["ini", "json", "toml", "yaml", "yml"];
 /// What is not a part of the server.
 const OTHER_CODE: [&str; 6] = ["build.rs", "examples", "target", "tests", "vendor", "xtask"];
-/// The first words of the variables that describe this machine or its tools.
-const OF_MACHINE: &str =
-    "CARGO CI HOME HOSTNAME LANG LC LOGNAME PATH PWD SHELL SKEP SSH SSL TERM TMPDIR USER XDG";
+/// The variables that describe this machine or its tools, and the beginnings of further ones.
+const OF_MACHINE: &str = "CI HOME HOSTNAME LANG LOGNAME PATH PWD SHELL TERM TMPDIR USER";
+const OF_TOOLS: [&str; 6] = ["CARGO_", "LC_", "SKEP_", "SSH_A", "SSL_CERT_", "XDG_"];
+/// The calls that give a prefix to config, envy, figment and Viper, in capitals.
+const PREFIX_CALLS: [&str; 3] = ["WITH_PREFIX", "PREFIXED", "SETENVPREFIX"];
 
 pub(crate) struct Language {
     extension: &'static str,
@@ -59,16 +61,26 @@ fn code_of(facts: &Facts, language: &Language) -> String {
 /// Those of `names` that the code has as a string, or whose first word it gives a library as the prefix.
 pub(crate) fn variables(facts: &Facts, language: &Language, mut names: Vec<String>) -> Vec<String> {
     let code = code_of(facts, language);
-    let upper = code.to_uppercase().replace("PREFIXED(", "PREFIX(").replace("_\")", "\")");
+    let upper = code.to_uppercase().replace("_\")", "\")");
     names.retain(|name| {
-        let first = name.split('_').next().unwrap_or_default();
-        let is_named = code.contains(&format!("\"{name}\""))
-            || (first != name && upper.contains(&format!("PREFIX(\"{first}\")")));
-        is_named
-            && first.starts_with(|it: char| it.is_ascii_uppercase())
-            && !is_among(OF_MACHINE, first)
+        let has_prefix = name.split_once('_').is_some_and(|(first, _)| {
+            code.contains(&format!("\"{first}_\""))
+                || PREFIX_CALLS.iter().any(|call| upper.contains(&format!("{call}(\"{first}\")")))
+        });
+        // The second is a tag of a Go struct.
+        let forms = [format!("\"{name}\""), format!(":\"{name},"), format!("${{{name}}}")];
+        (has_prefix || forms.iter().any(|it| code.contains(it)))
+            && name.starts_with(|it: char| it.is_ascii_uppercase())
+            && !is_among(OF_MACHINE, name)
+            && !OF_TOOLS.iter().any(|it| name.starts_with(it))
     });
     names
+}
+
+/// An exported value for a task, in which the project is at `/`. A service would take `{{` for a template.
+pub fn in_task(value: &str, directory: &str) -> Option<String> {
+    let start = format!("{}/", directory.trim_end_matches('/'));
+    (!value.contains("{{")).then(|| value.replace(&start, "/"))
 }
 
 /// Gives the files to the generated services as secrets, at their own paths.

@@ -112,7 +112,8 @@ fn a_rust_server_with_sqlite_gets_a_volume() {
 #[test]
 fn only_a_volume_under_development_starts_from_an_ignored_database() {
     let project =
-        project("Cargo.toml>|.gitignore>a.*\ndb|a.db>rows|a.db-wal>log|db/b.db>|db/b.txt>");
+        project("Cargo.toml>|.gitignore>a.*\ndb|a.db>rows|a.db-wal>log|db/b.db>|db/public/b.txt>");
+    std::os::unix::fs::symlink("/", project.path().join("db/link")).unwrap();
     let facts = Facts::read(project.path(), Purpose::Build, &scope::of_server(true)).unwrap();
     for (is_local, variable, expected) in
         [(true, sqlite::VARIABLE, true), (false, sqlite::VARIABLE, false), (true, "OTHER", false)]
@@ -122,8 +123,8 @@ fn only_a_volume_under_development_starts_from_an_ignored_database() {
         let request = Request { services, starts_from_local_data: is_local, ..Request::default() };
         let mut report = Report::default();
         let files = sources(&facts, request, &[], &mut report).unwrap().entries;
-        let found =
-            ["a.db", "a.db-wal", "db/b.db", "db/b.txt"].map(|it| files.contains_key(Path::new(it)));
+        let found = ["a.db", "a.db-wal", "db/b.db", "db/public/b.txt"]
+            .map(|it| files.contains_key(Path::new(it)));
         assert_eq!(found, [expected, expected, expected, false]);
         let notes = report.messages().concat().matches("starts from a copy of a.db").count();
         assert_eq!(notes, usize::from(expected));
@@ -132,11 +133,13 @@ fn only_a_volume_under_development_starts_from_an_ignored_database() {
 
 #[test]
 fn a_server_gets_the_variables_that_its_code_names() {
-    let names = "APP_DB__HOST APPLE DATABASE_URL HOME TOKEN".split(' ').map(str::to_owned);
+    let names = "APP_DB__HOST APPLE DATABASE_URL HOME TOKEN USER_URL".split(' ').map(str::to_owned);
     for (files, expected) in [
         ("Cargo.toml>dependencies.tokio = '1'|src/a.rs>\"DATABASE_URL\" \"HOME\"", "DATABASE_URL"),
         ("Cargo.toml>dependencies.tokio = '1'|src/a.rs>prefixed(\"APP_\")", "APP_DB__HOST"),
         ("go.mod>|a.go>SetEnvPrefix(\"app\")|a_test.go>\"TOKEN\"", "APP_DB__HOST"),
+        ("go.mod>|a.go>PathPrefix(\"app\") \"USER_URL\"", "USER_URL"),
+        ("go.mod>|a.go>`env:\"TOKEN,required\"` \"${USER_URL}\"", "TOKEN USER_URL"),
         ("Cargo.toml>|src/lib.rs>\"TOKEN\"", ""),
     ] {
         let found = crate::named_variables(project(files).path(), names.clone().collect());

@@ -4,8 +4,7 @@ use std::borrow::Cow;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 
-use skep_build::stack::localhost::{Servers, expected_by, forward, only_servers};
-use skep_build::stack::override_file::host_ports;
+use skep_build::stack::localhost::{self, Servers, expected_by, forward, only_servers};
 use skep_compose::Interpolation;
 
 use super::override_file;
@@ -64,28 +63,38 @@ fn find(args: &args::Up) -> Option<(Found, String, Servers)> {
 /// Leads the allowed ports of `localhost` to this machine, if the stack is generated or expects a
 /// server there. Warns of a compose file that leaves the project out.
 pub(super) fn connect(found: &mut Found, allowed: &[u16]) {
-    let ports = &[allowed, &host_ports(&found.loaded.project)].concat();
+    let ports = localhost::ports(&found.loaded.project, allowed);
+    let known = Vec::from_iter(ports.keys().copied());
     let expecting =
-        if found.is_generated { Vec::new() } else { expected_by(&found.stack(), ports) };
+        if found.is_generated { Vec::new() } else { expected_by(&found.stack(), &known) };
     for (service, variable) in &expecting {
+        let here = if ports.is_empty() {
+            ". Here, `--allow-host-port PORT` leads it to this machine"
+        } else {
+            ""
+        };
         out::note(&format!(
             "Warning: {variable} of {service} names localhost, which is the task itself on a swarm, \
-             as in Docker; set it to the server's service there"
+             as in Docker; set it to the server's service there{here}"
         ));
     }
     let project = &mut found.loaded.project;
     if found.is_generated || !expecting.is_empty() {
-        let forwarded = forward(project, ports);
-        for port in ports.iter().filter(|it| !forwarded.contains(it)) {
-            out::note(&format!(
-                "In a task, port {port} of this machine is only at host.docker.internal"
-            ));
-        }
-        for port in forwarded {
+        let forwarded = forward(project, &ports);
+        for (own, port) in ports {
             // A client would only see its connection being reset.
-            let is_free = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
-            let doubt = if is_free { ", where nothing listens on 127.0.0.1 yet" } else { "" };
-            out::note(&format!("In a task, localhost:{port} leads to this machine{doubt}"));
+            let is_free = || TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
+            if forwarded.contains(&own) {
+                let other = if own == port { String::new() } else { format!("port {port} of ") };
+                let doubt = if is_free() { ", where nothing listens on 127.0.0.1 yet" } else { "" };
+                out::note(&format!(
+                    "In a task, localhost:{own} leads to {other}this machine{doubt}"
+                ));
+            } else if own == port {
+                out::note(&format!(
+                    "In a task, port {port} of this machine is only at host.docker.internal"
+                ));
+            }
         }
     } else if project.services.values().all(skep_compose::Service::is_external)
         && let Some(marker) = files::marker(&found.dir)

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use skep_build::stack::withheld::in_task;
+
 use crate::error::CliResult;
 use crate::out;
 use crate::stack::files::Found;
 
-/// Passes on those that the code names. An override file's values stay.
+/// Passes on those that the code names. The values of an override file and of Cargo's `[env]` stay.
 pub(super) fn inherit(found: &mut Found) -> CliResult<()> {
     if !found.is_generated {
         return Ok(());
@@ -20,11 +22,19 @@ pub(super) fn inherit(found: &mut Found) -> CliResult<()> {
     for (service_name, service) in built {
         let mut passed = Vec::new();
         for name in &names {
-            if let (false, Ok(value)) =
-                (service.environment.contains_key(name), std::env::var(name))
-            {
-                service.environment.insert(name.clone(), Some(value));
+            let value = std::env::var(name).ok().and_then(|it| in_task(&it, &found.dir));
+            if value.is_none() {
+                out::note(&format!(
+                    "Ignoring the shell's {name}: a service's variable is UTF-8 without `{{{{`; put it in .env"
+                ));
+                continue;
+            }
+            if *service.environment.entry(name.clone()).or_insert_with(|| value.clone()) == value {
                 passed.push(name.as_str());
+            } else {
+                out::note(&format!(
+                    "Ignoring the shell's {name}: the project sets it for {service_name}"
+                ));
             }
         }
         if !passed.is_empty() {
