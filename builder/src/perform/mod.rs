@@ -143,9 +143,10 @@ pub fn compose_file(marker: &Path, tenant: Option<&str>) -> Result<String> {
 
 /// Those of the shell's variables that the code of the Rust or Go server in `directory` names.
 pub fn named_variables(directory: &Path, names: Vec<String>) -> Result<Vec<String>> {
-    let read = |target| Facts::read(directory, Purpose::Build, &scope::of_project(target));
-    let Some(language) = withheld::language(&read("")?) else { return Ok(Vec::new()) };
-    Ok(withheld::variables(&read(plan::component::CARGO)?, language, names))
+    let top = Facts::read(directory, Purpose::Build, &scope::top_level)?;
+    let Some(language) = withheld::language(&top) else { return Ok(Vec::new()) };
+    let all = Facts::read(directory, Purpose::Build, &scope::of_server(false))?;
+    Ok(withheld::variables(&all, language, names))
 }
 
 impl Job<'_> {

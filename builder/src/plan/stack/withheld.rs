@@ -80,7 +80,10 @@ pub(crate) fn variables(facts: &Facts, language: &Language, mut names: Vec<Strin
 /// An exported value for a task, in which the project is at `/`. A service would take `{{` for a template.
 pub fn in_task(value: &str, directory: &str) -> Option<String> {
     let start = format!("{}/", directory.trim_end_matches('/'));
-    (!value.contains("{{")).then(|| value.replace(&start, "/"))
+    // After a host's name or another directory, it is a part of another path.
+    let own = value.split_once(&start).filter(|it| !it.0.ends_with(char::is_alphanumeric));
+    let moved = own.map_or(value.to_owned(), |(before, rest)| format!("{before}/{rest}"));
+    (!value.contains("{{")).then_some(moved)
 }
 
 /// Gives the files to the generated services as secrets, at their own paths.
