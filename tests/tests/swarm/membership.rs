@@ -101,7 +101,9 @@ fn behaviour_105_a_majority_is_kept_and_an_unreachable_manager_is_reported() -> 
     swarm[&leader].skep(&["node", "demote", gone])?.ok()?;
     swarm[gone].restart()?;
     swarm.wait_seen(&leader, gone, "a worker", Seen::is_worker)?;
-    swarm[&leader].skep(&["node", "promote", gone])?.ok()?;
+    // Its old session may still count as ready, and expire before the new one begins.
+    let promote = || swarm[&leader].skep(&["node", "promote", gone]);
+    wait_for("the promotion", promote, |it| !it.stderr.contains("is down"))?.ok()?;
     swarm.wait_seen(&leader, gone, "reachable again", Seen::is_manager)?;
     Ok(())
 }
