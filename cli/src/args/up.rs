@@ -59,7 +59,7 @@ pub(crate) struct Down {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub(crate) struct NodeFlags {
-    /// TCP port of this machine that tasks may reach as host.docker.internal, or as localhost without a compose file (repeatable)
+    /// TCP port of this machine that tasks may reach as host.docker.internal, and as localhost if the project expects that (repeatable)
     #[arg(long, value_name = "PORT", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) allow_host_port: Vec<u16>,
     /// Allow bind mounts of this directory, besides the project's (repeatable)
