@@ -389,6 +389,30 @@ services:
 }
 
 #[test]
+fn a_server_gets_only_the_exported_variables_that_it_names_and_can_have() -> Result<()> {
+    let project = Project::new("state")?;
+    // The component stands for the build of this module, which would need Go.
+    fs::copy(guest("rt-acts")?, project.at("app.wasm"))?;
+    fs::write(project.at("go.mod"), "module a")?;
+    fs::write(project.at("main.go"), r#""NAMED", "BRACES", "OWN""#)?;
+    let settings = "services: {web: {ports: !override [], stop_grace_period: 1ms,
+        command: [obey, '7'], environment: {OWN: file}}}";
+    fs::write(project.at("compose.skep.yaml"), settings)?;
+    let mut command = project.command("up -d app.wasm")?;
+    command.envs([("NAMED", "a$b"), ("BRACES", "{{"), ("OWN", "shell"), ("UNNAMED", "a")]);
+    let up = skep_tests::run(&mut command, b"", LIMIT)?;
+    for text in
+        ["web the shell's NAMED,", "Ignoring the shell's BRACES", "Ignoring the shell's OWN"]
+    {
+        ensure!(up.code == 0 && up.stderr.contains(text), "{up:?}");
+    }
+    let spec = project.skep("--context up service inspect project_web")?.ok()?;
+    let found = ["NAMED=a$b", "OWN=file", "BRACES", "UNNAMED"].map(|it| spec.contains(it));
+    ensure!(found == [true, true, false, false], "{spec}");
+    Ok(())
+}
+
+#[test]
 fn a_node_in_the_background_keeps_only_the_descriptors_that_its_flags_name() -> Result<()> {
     let project = Project::new("state")?;
     fs::write(project.at("compose.yaml"), "services: {}")?;
