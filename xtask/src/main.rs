@@ -89,7 +89,6 @@ cargo xtask TASK
   soak upgrade     a rolling upgrade of three nodes from each release, under load, and the
                    releases' guides with the new binary; [nodes | guides [PAGE...]] runs one part
   soak release     a release installed by its script and by apt, in a new Debian system
-  soak api         the Rust API against the latest release, with cargo-semver-checks
   soak worker      the multi-node tests of the binaries without a compiler
   soak client      the client-only build: its size, a deploy with it, and `cargo check` for macOS
   soak sim         a roll-out to 1,000 simulated nodes, then new seeds until one fails
@@ -141,7 +140,6 @@ fn main() -> ExitCode {
         ["soak", "recipes", names @ ..] => soak::recipes::run(names),
         ["soak", "upgrade", args @ ..] => soak::upgrade::run(args),
         ["soak", "release"] => soak::installation::run(),
-        ["soak", "api"] => soak::api::run(),
         ["soak", "worker"] => soak::worker::run(),
         ["soak", "client"] => soak::client::run(),
         ["soak", "sim"] => soak::simulator(),

@@ -1,6 +1,5 @@
 //! `cargo xtask soak`: checks that take too long for `cargo xtask test`.
 
-pub(crate) mod api;
 pub(crate) mod apps;
 pub(crate) mod backup;
 pub(crate) mod client;

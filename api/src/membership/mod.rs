@@ -9,7 +9,7 @@ use crate::{Error, ErrorKind, NodeRole, Protocol, Time};
 
 /// The latest feature level that this version reads. It is written once all managers support it,
 /// and rises with every release whose data the previous release would reject or drop.
-pub const FEATURE_LEVEL: u32 = 10;
+pub const FEATURE_LEVEL: u32 = 11;
 
 /// The default ports of the control plane and the mesh.
 pub const SWARM_PORTS: [(Protocol, u16); 3] =

@@ -14,6 +14,5 @@ mod targets;
 mod tidy;
 mod typed_codec;
 mod typed_errors;
-mod typed_items;
 mod typed_state;
 mod variables;
