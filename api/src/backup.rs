@@ -27,7 +27,27 @@ impl BackupPlan {
     /// The service label of the option `backup_volumes`.
     pub const VOLUMES_LABEL: &'static str = "skep.backup_volumes";
 
-    /// The volume names in that option, as the user wrote them.
+    /// The label with which a volume, or a node for all of its volumes, opts out: `skep.backup=false`.
+    pub const LABEL: &'static str = "skep.backup";
+
+    /// What the labels of a volume or a node say about backups, if anything.
+    pub fn is_wanted_by(labels: &BTreeMap<String, String>) -> Option<bool> {
+        labels.get(Self::LABEL)?.parse().ok()
+    }
+
+    /// Refuses a value of that label which would have no effect.
+    pub fn check_label(labels: &BTreeMap<String, String>) -> Result<()> {
+        match labels.get(Self::LABEL).filter(|_| Self::is_wanted_by(labels).is_none()) {
+            Some(value) => Err(Error::invalid(format!(
+                "label {} must be `true` or `false`, got `{}`",
+                Self::LABEL,
+                excerpt(value)
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// The volume names in `backup_volumes`, as the user wrote them.
     pub fn chosen_volumes(labels: &BTreeMap<String, String>) -> Vec<String> {
         let value = labels.get(Self::VOLUMES_LABEL).map_or("", String::as_str);
         entries(value).map(str::to_owned).collect()

@@ -130,3 +130,8 @@ pub const LINKS_LEVEL: u32 = 10;
 pub const STATIC_FILES_LEVEL: u32 = 10;
 /// Managers keep one record for each volume, and nodes check a move before it stops a task.
 pub const VOLUME_RECORDS_LEVEL: u32 = 10;
+
+// Release 0.8.0
+
+/// Backups have every named volume that has not opted out.
+pub const ALL_VOLUMES_LEVEL: u32 = 11;

@@ -49,6 +49,9 @@ pub struct StorageGrant {
     /// Whether that name is not the stack's own, so that no loaded image may supply it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_foreign_image_name: bool,
+    /// Those of the task's volumes that have existed on its node. If one is missing, the task waits.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub recorded_volumes: Vec<String>,
 }
 
 impl StorageGrant {

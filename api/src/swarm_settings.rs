@@ -48,10 +48,10 @@ pub struct SwarmSettings {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision_history_limit: Option<usize>,
-    /// Whether `volume_affinity` is `required` unless a service says otherwise. Needs feature level 10.
-    #[doc(hidden)]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub requires_volumes: bool,
+    /// Whether `volume_affinity` is `required` or `preferred` for the services that state none, if an
+    /// administrator has chosen that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requires_volumes: Option<bool>,
 }
 
 /// Which credentials may deploy WASI 0.3 components.
@@ -110,7 +110,7 @@ impl SwarmSettings {
                     Some(limit.ok_or_else(|| invalid("a number from 2 to 100"))?);
             }
             "volume-affinity" if ["preferred", "required"].contains(&value) => {
-                self.requires_volumes = value == "required";
+                self.requires_volumes = Some(value == "required");
             }
             "volume-affinity" => return Err(invalid("`preferred` or `required`")),
             "trusted-proxy" => self.trusted_proxies = value.to_owned().try_into()?,
@@ -163,9 +163,8 @@ impl SwarmSettings {
         values.extend(self.acme.values());
         let limit = self.revision_history_limit;
         values.extend(limit.map(|it| ("revision-history-limit".to_owned(), it.to_string())));
-        if self.requires_volumes {
-            values.insert("volume-affinity".to_owned(), "required".to_owned());
-        }
+        let affinity = self.requires_volumes.map(|it| if it { "required" } else { "preferred" });
+        values.extend(affinity.map(|it| ("volume-affinity".to_owned(), it.to_owned())));
         if !self.signing_keys.is_empty() {
             values.insert("signing-keys".to_owned(), self.signing_keys.concat());
         }

@@ -332,6 +332,16 @@ pub(crate) enum Objects {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Volume {
+    /// Stop waiting for a volume, and let its tasks start without it (managers only)
+    ///
+    /// Use it if a volume is missing from its disk, or its node will not return. No file is deleted.
+    Abandon {
+        /// The node of the copy to give up (default: the only one that is awaited)
+        #[arg(long, value_name = "NODE")]
+        node: Option<String>,
+        /// Volume name
+        name: String,
+    },
     /// Create a volume (services create theirs automatically)
     Create {
         /// Set a label, as KEY=VALUE
@@ -392,7 +402,7 @@ pub(crate) enum Volume {
     /// Remove volumes
     #[command(visible_alias = "remove")]
     Rm {
-        /// Ignore volumes that do not exist, and managers that do not respond
+        /// Remove a service's only data too, and ignore absent volumes and managers
         #[arg(short, long)]
         force: bool,
         #[command(flatten)]

@@ -24,6 +24,11 @@ const FILTERS: &[&str] = &["dangling", "driver", "label", "name"];
 
 pub(crate) async fn run(client: &Client, verb: args::Volume) -> CliResult<()> {
     match verb {
+        args::Volume::Abandon { node, name } => {
+            let mut request = pb::AbandonVolumeRequest::default();
+            (request.volume, request.node) = (name, node);
+            out::line(&client.volume_moves().abandon_volume(request).await?.into_inner().outcome)
+        }
         args::Volume::Ls { all, list } => ls(client, &list, all).await,
         args::Volume::Inspect(args) => {
             inspect::run(client, &args, "/volumes/", "", pretty::json).await

@@ -243,7 +243,6 @@ impl Manager {
             .add_service(self.dispatcher_server())
             .add_service(self.dispatcher.reports_server())
             .add_service(self.dispatcher.request_reports_server())
-            .add_service(self.dispatcher.volume_removals_server())
             .add_service(self.ca_server())
             .add_service(pb::enrolment_server::EnrolmentServer::new(self.control.clone()))
             .add_service(self.control.readmission_server())

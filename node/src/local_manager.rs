@@ -138,12 +138,12 @@ impl LocalManager for Local {
     fn check_volume_removal(
         &self,
         caller: Caller,
-        (name, node): (&str, Id<Node>),
+        (request, node): (&pb::CheckVolumeRemovalRequest, Id<Node>),
         pruning: Option<&Pruning>,
     ) -> Result<()> {
         let (view, scope) = (self.manager.view(), self.manager.rights_of(caller)?.1);
-        let needs = view.needs(Resource::Volume { name, node: Some(node) });
-        let checked = needs.check(pruning.map_or(Removal::Named, |_| Removal::Prune));
+        let needs = view.needs(Resource::Volume { name: &request.name, node: Some(node) });
+        let checked = needs.check(Removal::of(pruning.is_some(), request.force));
         checked.map_err(|error| match scope {
             Some(scope) => conceal_names(&view, &scope, error),
             None => error,

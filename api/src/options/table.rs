@@ -38,8 +38,8 @@ pub(super) const TABLE: &[ServiceOption] = &[
         name: "backup_volumes",
         kind: Kind::List(crate::BackupPlan::check_volumes),
         example: r#"["data"]"#,
-        help: "The named volumes of the service that are uploaded at each interval of the swarm's \
-               [continuous backup](data/backups.md#volumes).",
+        help: "Named volumes of the service that are [backed up](data/backups.md#volumes) even if they \
+               or their node opt out. `skep backup now` fails while one of them is offline.",
         ..ROW
     },
     ServiceOption {
@@ -521,13 +521,12 @@ pub(super) const TABLE: &[ServiceOption] = &[
     ServiceOption {
         name: "volume_affinity",
         kind: Kind::Choice(&["preferred", "required"]),
-        default: Some("preferred"),
-        example: r#""required""#,
-        help: "What a task does when the node with its named volumes cannot take it: `preferred` \
-               moves it to new volumes and reports a problem, and `required` waits for the node. A \
-               drain or a changed constraint moves the volumes too. `skep swarm update \
-               --volume-affinity` changes the default. See \
-               [Volumes](data/volumes.md).",
+        default: Some("required"),
+        example: r#""preferred""#,
+        help: "What a task does when the node with its named volumes cannot take it: `required` waits \
+               for the node, and `preferred` moves it to empty volumes, as Docker Swarm does. Both \
+               are listed as problems. A drain or a changed constraint moves the volumes too. `skep \
+               swarm update --volume-affinity` changes the default. See [Volumes](data/volumes.md).",
         ..ROW
     },
     ServiceOption {

@@ -12,10 +12,21 @@ impl pb::BackupItem {
         })
     }
 
+    /// Whether reports list it apart, because its node is offline and its last backup suffices.
+    pub fn is_set_apart(&self) -> bool {
+        self.is_offline && self.may_lag && self.as_of_ns.is_some()
+    }
+
+    /// Whether a request for a backup still waits for it.
+    pub fn is_awaited(&self, requested_ns: u64) -> bool {
+        self.as_of_ns < Some(requested_ns) && !self.is_set_apart()
+    }
+
     /// Its status in a word, unless its lineage has a fault.
     pub fn status_word(&self) -> &'static str {
         match self.as_of_ns {
             None => "Missing",
+            Some(_) if self.is_set_apart() => "Offline",
             Some(_) if self.age_secs > self.age_limit_secs => "Overdue",
             Some(_) if self.current => "Current",
             Some(_) if !self.error.is_empty() => "Failing",

@@ -6,27 +6,25 @@ use crate::pb;
 
 impl From<&VolumeReport> for pb::ReportVolumesRequest {
     fn from(report: &VolumeReport) -> Self {
-        let volumes = report.volumes.iter().map(|volume| pb::ReportedVolume {
-            name: volume.name.clone(),
-            stack: volume.stack.clone(),
-            tenant: volume.tenant.clone(),
-            created_secs: volume.created_secs,
+        let VolumeReport { volumes, removed, former_ids, after, through } = report.clone();
+        let volumes = volumes.into_iter().map(|volume| {
+            let ReportedVolume { name, stack, tenant, created_secs, moves, opts_out } = volume;
+            pb::ReportedVolume { name, stack, tenant, created_secs, moves, opts_out }
         });
-        let former_ids = report.former_ids.iter().map(ToString::to_string).collect();
-        Self { volumes: volumes.collect(), former_ids }
+        let former_ids = former_ids.iter().map(ToString::to_string).collect();
+        Self { volumes: volumes.collect(), former_ids, removed, after, through }
     }
 }
 
 impl From<pb::ReportVolumesRequest> for VolumeReport {
     /// A former ID that is not valid names no node, and is left out.
     fn from(request: pb::ReportVolumesRequest) -> Self {
-        let volumes = request.volumes.into_iter().map(|message| {
-            let mut volume = ReportedVolume::new(message.name, message.created_secs);
-            volume.stack = message.stack;
-            volume.tenant = message.tenant;
-            volume
+        let pb::ReportVolumesRequest { volumes, former_ids, removed, after, through } = request;
+        let volumes = volumes.into_iter().map(|message| {
+            let pb::ReportedVolume { name, stack, tenant, created_secs, moves, opts_out } = message;
+            ReportedVolume { name, stack, tenant, created_secs, moves, opts_out }
         });
-        let former_ids = request.former_ids.iter().filter_map(|id| id.parse().ok());
-        Self::new(volumes.collect(), former_ids.collect())
+        let former_ids = former_ids.iter().filter_map(|id| id.parse().ok()).collect();
+        Self { volumes: volumes.collect(), removed, former_ids, after, through }
     }
 }

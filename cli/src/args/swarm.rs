@@ -180,7 +180,7 @@ pub(crate) struct SwarmUpdate {
     /// Replicate new stores unless their services set `replicated: false`; needs three nodes
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) replicate_stores: Option<bool>,
-    /// The volume_affinity of services that set none (default preferred)
+    /// The volume_affinity of services that set none (default required)
     #[arg(long, value_name = "AFFINITY", value_parser = ["preferred", "required"])]
     pub(crate) volume_affinity: Option<String>,
     /// Which credentials may deploy WASI 0.3 components (default admins: swarm-wide credentials)

@@ -2,6 +2,7 @@
 
 mod lineage;
 mod list;
+mod mounts;
 mod rebuild;
 pub(crate) mod restore;
 mod status;
@@ -104,7 +105,8 @@ async fn enable(client: &Client, args: BackupEnable) -> CliResult<()> {
     let status = client.backups().enable_backups(request).await?.into_inner();
     status::print_warnings(&status);
     out::line(&format!("Continuous backup is enabled.\n{}", status::settings(&status)))?;
-    status::tune(client, tuning).await
+    status::tune(client, tuning).await?;
+    status::omitted(&status.omitted).map_or(Ok(()), |text| out::line(&text))
 }
 
 fn seconds(flag: &str, text: Option<&str>) -> CliResult<Option<u64>> {

@@ -1,5 +1,6 @@
 //! `skep backup status` and `skep backup now`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_api::levels::BACKUP_TUNING_LEVEL;
@@ -47,7 +48,8 @@ pub(super) async fn show(client: &Client, format: Option<&str>) -> CliResult<()>
         out::line("")?;
     }
     let lineage = super::lineage::items(client).await?;
-    let rows = status.items.iter().map(|item| {
+    let in_table = status.items.iter().filter(|item| format.is_some() || !item.is_set_apart());
+    let rows = in_table.map(|item| {
         let own = item.lineage_in(&lineage);
         let fault = own.map(|it| it.fault.as_str()).filter(|it| !it.is_empty());
         let proven = own.map_or("-".to_owned(), |it| {
@@ -76,13 +78,39 @@ pub(super) async fn show(client: &Client, format: Option<&str>) -> CliResult<()>
     });
     let list = List { columns: COLUMNS, further: FURTHER, quiet_key: "Name", rows: rows.collect() };
     list.print(format, false)?;
-    let overdue = status.items.iter().filter(|item| item.age_secs > item.age_limit_secs).count();
+    match format {
+        None => gaps(&status).iter().try_for_each(|text| out::line(&format!("\n{text}")))?,
+        Some(_) => omitted(&status.omitted).iter().for_each(|text| out::note(text)),
+    }
+    let is_overdue = |it: &&pb::BackupItem| it.age_secs > it.age_limit_secs && !it.is_set_apart();
+    let overdue = status.items.iter().filter(is_overdue).count();
     match (status.error.as_str(), overdue) {
         ("", 0) => check_faults(&lineage),
         ("", 1) => Err(CliError::new("1 backup is overdue")),
         ("", _) => Err(CliError::new(format!("{overdue} backups are overdue"))),
         (error, _) => Err(CliError::new(error)),
     }
+}
+
+/// The sections of a report about the volumes that are left out, and about the nodes that are offline.
+fn gaps(status: &pb::BackupStatus) -> Vec<String> {
+    let offline = status.items.iter().filter(|item| item.is_offline).map(|item| {
+        let age = format_duration(Duration::from_secs(item.age_secs));
+        let backup =
+            item.as_of_ns.map_or("no backup".to_owned(), |_| format!("a backup of {age} ago"));
+        format!("{}: {} {} has {backup}", item.node_name, item.kind, item.name)
+    });
+    let offline = section("Offline nodes:", &Vec::from_iter(BTreeSet::from_iter(offline)));
+    omitted(&status.omitted).into_iter().chain(offline).collect()
+}
+
+/// The section that names the volumes which are not backed up, if there are any.
+pub(super) fn omitted(volumes: &[String]) -> Option<String> {
+    section("Volumes that are not backed up:", volumes)
+}
+
+fn section(title: &str, lines: &[String]) -> Option<String> {
+    lines.first().map(|_| format!("{title}\n  {}", lines.join("\n  ")))
 }
 
 fn check_faults(lineage: &[pb::LineageItem]) -> CliResult<()> {
@@ -129,8 +157,7 @@ pub(super) async fn request(client: &Client, timeout: Option<Duration>) -> CliRe
             }
             Err(error) => return Err(error.into()),
         };
-        let is_old = |item: &&pb::BackupItem| item.as_of_ns.is_none_or(|as_of| as_of < requested);
-        let old = Vec::from_iter(status.items.iter().filter(is_old));
+        let old = Vec::from_iter(status.items.iter().filter(|item| item.is_awaited(requested)));
         if !status.enabled {
             return Err(CliError::new("continuous backup was disabled"));
         }
@@ -146,12 +173,16 @@ pub(super) async fn request(client: &Client, timeout: Option<Duration>) -> CliRe
             let items = super::lineage::items(client).await?;
             let flawed = items.iter().filter(|it| it.flaws > 0).map(|it| it.name.as_str());
             check_flaws(&Vec::from_iter(flawed))?;
-            return out::line("Everything is backed up.");
+            let gaps = gaps(&status);
+            gaps.iter().try_for_each(|text| out::line(text))?;
+            let rest = if gaps.is_empty() { "Everything" } else { "Everything else" };
+            return out::line(&format!("{rest} is backed up."));
         }
         if status.error.is_empty() && old.iter().any(|item| item.error.is_empty()) {
             last_hope = Instant::now();
         }
         if began.elapsed() >= timeout || last_hope.elapsed() >= FAILING_MAX {
+            gaps(&status).iter().for_each(|text| out::note(text));
             return Err(incomplete(&status.error, &old));
         }
         tokio::time::sleep(POLL + POLL * (status.items.len() as u32 / 200)).await;

@@ -41,6 +41,9 @@ pub struct StateHeader {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub leftovers: BTreeSet<(String, Id<Node>)>,
+    /// Each volume that was not backed up, with its node and the reason, for people.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub omitted: Vec<String>,
 }
 
 /// An image whose blobs are in the set.
@@ -97,8 +100,15 @@ mod tests {
         let plaintext = format!("{line}rest");
         let mut rest = plaintext.as_bytes();
         let header = StateHeader::read(&mut rest).unwrap();
-        let newer = include_str!("../../../tests/golden/level-7.state-header.json");
-        assert_eq!(StateHeader::read(&mut newer.as_bytes()).unwrap().encode(), newer.as_bytes());
+        for newer in [
+            include_str!("../../../tests/golden/level-7.state-header.json"),
+            include_str!("../../../tests/golden/level-11.state-header.json"),
+        ] {
+            assert_eq!(
+                StateHeader::read(&mut newer.as_bytes()).unwrap().encode(),
+                newer.as_bytes()
+            );
+        }
         let moved = line.replace("]]}", &format!(r#"]],"moves":{{"a":{{"{node}":"{node}"}}}}}}"#));
         assert_eq!(StateHeader::read(&mut moved.as_bytes()).unwrap().encode(), moved.as_bytes());
         assert_eq!((header.encode(), rest), (line.into_bytes(), &b"rest"[..]));

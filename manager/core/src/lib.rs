@@ -140,7 +140,7 @@ pub use write::tenant_data::{admit_tenant_image, pinned_digest};
 pub use write::triggers::note_triggers;
 #[doc(hidden)]
 pub use write::volumes::moves as volume_moves;
-pub use write::volumes::{admit_volume_report, admit_volumes, volume_warnings};
+pub use write::volumes::{admit_abandon, admit_volume_report, admit_volumes, volume_warnings};
 #[doc(hidden)]
 pub use write::volumes::{foreign_volumes, note_orderly_stop};
 pub use write::{backup, calendar, certificates, editing, enrolment, hosting, replication};

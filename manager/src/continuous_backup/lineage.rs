@@ -210,7 +210,7 @@ impl Data {
             let (_, name, _) = held_store(session, view, node, &request.store)?;
             return Self::of_store(view, &name, *view.get(&name).ok_or_else(unknown)?, node);
         }
-        let owner = view.volumes_on(node).remove(&request.volume).ok_or_else(unknown)?.tenant;
+        let owner = view.held_volume(&request.volume, node).ok_or_else(unknown)?.tenant;
         let subject = Subject::Volume(request.volume.clone(), node);
         Ok(Self { subject, store: None, owner, provenance: Provenance::default() })
     }
@@ -369,7 +369,7 @@ pub(super) fn faults(view: &View, known: &Known, set: &str) -> Vec<Fault> {
             name(subject)
         );
         flaws.examples.clear();
-        let exists = view.volumes_on(node?).contains_key(volume);
+        let exists = view.held_volume(volume, node?).is_some();
         exists.then(|| fault(subject.clone(), &format!("in its newest backup, {flaws}"), warning))
     });
     let unsaved = known.manifest.lineage.in_use.iter().filter_map(|key @ (volume, node)| {

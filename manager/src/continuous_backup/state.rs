@@ -103,8 +103,10 @@ impl Backups {
         stored.revive(session, &needed, snapshot.ordinal).await?;
 
         let request = last_flush(&view);
-        let contents =
+        let mut contents =
             coverage::contents(&view, |node| view.volumes_on(node.id).into_keys().collect());
+        let chosen = header.volumes.iter().map(|(name, node)| Subject::Volume(name.clone(), *node));
+        contents.extend(chosen.map(|subject| (subject, None)));
         let began = Instant::now();
         let key = BackupKey::fresh()?;
         header.key = key.reveal();
@@ -236,6 +238,7 @@ fn describe(view: &View) -> Result<StateHeader> {
         let volumes = backup::chosen_volumes(view, node);
         header.volumes.extend(volumes.into_iter().map(|volume| (volume.name, node.id)));
     }
+    header.omitted = backup::omitted_volumes(view);
     let earlier = header.volumes.iter().filter(|it| view.describe_copy(&it.0, it.1).is_some());
     header.earlier = earlier.cloned().collect();
     let leftovers = header.volumes.iter().filter(|it| view.is_leftover_volume(&it.0, it.1));

@@ -21,6 +21,10 @@ use super::coverage::confirmed_date;
 use super::session::{Known, Session, StoreProgress};
 use super::{Backups, check_managers};
 
+const MISSING: &str = "it is missing from its node's disk";
+const HOME_REMOVED: &str =
+    "its node has left the swarm; restore the store, or run `skep store rm --force`";
+
 /// How long a report counts. Nodes send one every 10 seconds.
 const REPORT_LIFE: Duration = Duration::from_secs(25);
 /// The age from which a store's backup is overdue, and the slack of a scheduled one.
@@ -107,8 +111,7 @@ impl Backups {
     /// The progress of the last request. A complete restore point is first recorded in the target.
     pub(crate) async fn follow(&self) -> Result<pb::BackupStatus> {
         let status = self.confirmed_status();
-        if status.enabled && status.items.iter().all(|it| it.as_of_ns >= Some(status.requested_ns))
-        {
+        if status.enabled && !status.items.iter().any(|it| it.is_awaited(status.requested_ns)) {
             let saved = self.session().await?.save_manifest().await;
             saved.map_err(|error| Error { kind: ErrorKind::Unavailable, ..error })?;
         }
@@ -148,6 +151,7 @@ impl Backups {
         if !settings.enabled {
             return (status, Vec::new());
         }
+        status.omitted = backup::omitted_volumes(&view);
         let swarm_time = self.group.reader().clock.now();
         let now = Now { date: self.date(), swarm_time, instant: Instant::now() };
         let opened = self.opened.borrow().as_ref().map(|(_, session)| session.clone());
@@ -238,21 +242,22 @@ fn items(
     let host = |node: Id<Node>| view.node(node).map(|node| node.description.hostname.clone());
     let is_ready = |node| view.node(node).is_some_and(|it| it.status.state == NodeState::Ready);
     let confirm = |age: Age, covered: Time| age.with_dates(dates, covered, settings.requested);
-    let item =
-        |kind: &str, name: String, node: Option<Id<Node>>, age: Age, error: Option<&String>| {
-            let is_lost = !age.is_current && node.is_some_and(|node| !is_ready(node));
-            let error = error.filter(|error| !error.is_empty()).cloned().unwrap_or_default();
-            pb::BackupItem {
-                kind: kind.to_owned(),
-                name,
-                node_name: node.and_then(host).unwrap_or_default(),
-                as_of_ns: age.as_of.map(Time::as_nanos),
-                age_secs: age.age.as_secs(),
-                current: age.is_current,
-                age_limit_secs: age_limit(kind, settings).as_secs(),
-                error: if is_lost { "its node is not available".to_owned() } else { error },
-            }
-        };
+    let item = |kind: &str, name: String, node: Option<Id<Node>>, age: Age, error: Option<&str>| {
+        let is_lost = !age.is_current && node.is_some_and(|node| !is_ready(node));
+        let error = if is_lost { Some("its node is not available") } else { error };
+        pb::BackupItem {
+            kind: kind.to_owned(),
+            name,
+            node_name: node.and_then(host).unwrap_or_default(),
+            as_of_ns: age.as_of.map(Time::as_nanos),
+            age_secs: age.age.as_secs(),
+            current: age.is_current,
+            age_limit_secs: age_limit(kind, settings).as_secs(),
+            error: error.unwrap_or_default().to_owned(),
+            is_offline: node.is_some_and(|it| view.node(it).is_some_and(is_down)),
+            may_lag: false,
+        }
+    };
     let state = newest(Subject::State);
     let age = dated(state.map(|it| it.time), waiting(Time::ZERO), now);
     let age = confirm(age, known.coverage.of_state(view, state));
@@ -267,10 +272,9 @@ fn items(
         let age = store_age(last, progress, is_ready, waiting(written), now);
         let age = confirm(age, known.coverage.of_store(view, &name, record, last));
         let node = replication::serving_node(view, record).or(Some(record.home));
-        let mut store = item("store", name.display(view), node, age, progress.map(|it| &it.error));
+        let mut store = item("store", name.display(view), node, age, progress.map(|it| &*it.error));
         if !store.current && view.is_home_removed(record.home()) {
-            "its node has left the swarm; restore the store, or run `skep store rm --force`"
-                .clone_into(&mut store.error);
+            HOME_REMOVED.clone_into(&mut store.error);
         }
         items.push(store);
     }
@@ -282,13 +286,19 @@ fn items(
             let age =
                 dated(last.map(|it| known.manifest.confirmed(it)), waiting(volume.since), now);
             let age = confirm(age, known.coverage.of(last.filter(|it| it.owner == volume.tenant)));
-            items.push(item("volume", volume.name, Some(node.id), age, error));
+            let error = volume.is_missing.then_some(MISSING).or(error.map(String::as_str));
+            let item = item("volume", volume.name, Some(node.id), age, error);
+            items.push(pb::BackupItem { may_lag: !volume.is_listed, ..item });
         }
     }
     if dates == Dates::Confirmed {
         items.extend(known.coverage.unreported(view, settings.requested));
     }
     (items, subjects)
+}
+
+fn is_down(node: &Node) -> bool {
+    node.status.state == NodeState::Down
 }
 
 /// See the module's table.

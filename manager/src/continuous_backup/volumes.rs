@@ -2,7 +2,7 @@
 //!
 //! | a node may upload a volume that it holds | if |
 //! |---|---|
-//! | and that a service chooses | its interval is over, or a backup is requested |
+//! | and that is [chosen](backup::chosen_volumes) | its interval is over, or a backup is requested |
 //! | and that was in use | its last backup is due; `skep_manager_core::backup::volume_use` decides |
 //! | and that a restore is replacing | it says that these are the replaced files |
 
@@ -103,7 +103,7 @@ impl Backups {
     ) -> Result<bool> {
         let session = self.session().await?;
         let (view, date, key) = (self.view(), self.date(), (content.volume, node));
-        let owner = view.volumes_on(node).remove(&key.0).ok_or_else(|| denied(&key))?.tenant;
+        let owner = view.held_volume(&key.0, node).ok_or_else(|| denied(&key))?.tenant;
         let digest =
             content.digest.parse::<Digest>().map_err(|it| Error::invalid(it.to_string()))?;
         let newest = session.newest(&subject(&key));
@@ -227,7 +227,7 @@ impl Session {
     fn volume_owner(&self, view: &View, key: &Key, is_undo: bool) -> Result<Owner> {
         let owner = match is_undo {
             true if self.known.lock().volumes.replacing.contains_key(key) => {
-                view.volumes_on(key.1).remove(&key.0).map(|held| held.tenant)
+                view.held_volume(&key.0, key.1).map(|held| held.tenant)
             }
             true => None,
             false => self.backed_up(view, key.1).remove(key),

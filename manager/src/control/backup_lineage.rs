@@ -19,6 +19,7 @@ impl BackupService {
             .add_service(pb::backup_coverage_server::BackupCoverageServer::new(self.clone()))
             .add_service(pb::backup_broker_server::BackupBrokerServer::new(self.backups.clone()))
             .add_service(pb::volume_moves_server::VolumeMovesServer::new(self.clone()))
+            .add_service(pb::volume_removals_server::VolumeRemovalsServer::new(self.clone()))
             .add_service(self.restores_server())
             .add_service(pb::backups_server::BackupsServer::new(self))
     }

@@ -225,7 +225,7 @@ impl BackupService {
             message.lost_node.parse().map_err(|_| Error::invalid("invalid node ID"))?;
         if intent == VolumeIntent::Create {
             // The node may not have reported a removal yet.
-            let is_free = |view: &View| !view.volumes_on(lost).contains_key(&name);
+            let is_free = |view: &View| view.held_volume(&name, lost).is_none();
             self.wait_for(is_free, "the node now has a volume of that name").await?;
         }
         self.control.view().check_volume_at_rest(&name)?;
@@ -255,7 +255,7 @@ impl BackupService {
         tokio::try_join!(relay, job.finish())?;
         self.backups.renew_volume(&volume);
         // The scheduler must know where the volume is before its tasks are released.
-        let is_reported = |view: &View| view.volumes_on(node).contains_key(&name);
+        let is_reported = |view: &View| view.held_volume(&name, node).is_some();
         self.wait_for(is_reported, "the node has not reported the restored volume").await?;
         let done = |view: &View| backup::restored_volume(view, lost, &name).unwrap_or_default();
         self.control.0.write(|view, _| Ok((done(view), ()))).await?;
@@ -466,7 +466,7 @@ fn destination(
     intent.check(&description.hostname, description.level)?;
     let mut grant = skep_api::StorageGrant::default();
     grant.replaces_files = intent == VolumeIntent::Replace;
-    if let Some(held) = view.volumes_on(node).remove(name) {
+    if let Some(held) = view.held_volume(name, node).or(view.missing_volume(name, node).cloned()) {
         let owner = view.tenants().find(|tenant| held.tenant.as_ref() == Some(&tenant.id));
         grant.tenant = owner.map(|tenant| tenant.storage());
         grant.stack = held.stack;

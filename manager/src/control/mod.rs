@@ -42,6 +42,8 @@ mod targets;
 mod task_streams;
 mod tenants;
 pub(crate) mod volume_moves;
+mod volume_removals;
+mod volume_transfers;
 mod write;
 mod written_files;
 

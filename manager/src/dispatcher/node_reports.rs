@@ -7,12 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use skep_api::{Id, Node, Pruning, RequestOutcomes, Result, Task, VolumeReport};
-use skep_manager_core::{Removal, RequestTally, Resource, View, admit_volume_report};
+use skep_api::{Id, Node, RequestOutcomes, Result, Task, VolumeReport};
+use skep_manager_core::{RequestTally, View, admit_volume_report};
 use skep_wire::pb;
 use skep_wire::pb::node_reports_server::{NodeReports, NodeReportsServer};
 use skep_wire::pb::request_reports_server::{RequestReports, RequestReportsServer};
-use skep_wire::pb::volume_removals_server::{VolumeRemovals, VolumeRemovalsServer};
 use tokio_util::sync::CancellationToken;
 use tonic::Request;
 
@@ -53,10 +52,6 @@ impl Dispatcher {
         RequestReportsServer::new(self.clone())
     }
 
-    pub(crate) fn volume_removals_server(&self) -> VolumeRemovalsServer<Self> {
-        VolumeRemovalsServer::new(self.clone())
-    }
-
     /// Records the tasks that fail too many requests for their stage, until `end`.
     pub(crate) async fn judge_requests(self, end: CancellationToken) {
         let mut moved = self.0.group.reader().watch();
@@ -85,15 +80,6 @@ impl Dispatcher {
     pub(crate) fn is_busy(&self, task: &Task) -> bool {
         let busy = self.0.busy.0.lock();
         task.node.and_then(|node| busy.get(&node)).is_some_and(|tasks| tasks.contains(&task.id))
-    }
-
-    fn check_removal(&self, request: &Request<pb::CheckVolumeRemovalRequest>) -> Result<()> {
-        let (view, name) = (self.0.group.reader().view(), &request.get_ref().name);
-        let pruning = skep_wire::records_of(request.metadata())?.get::<Pruning>()?;
-        let node = peer(request)?.node;
-        let needs = view.needs(Resource::Volume { name, node: Some(node) });
-        needs.check(pruning.map_or(Removal::Named, |_| Removal::Prune))?;
-        view.node(node).map_or(Ok(()), |node| crate::released::check_unmarked_prune(&needs, node))
     }
 
     /// The node repeats a report that conflicts with another write.
@@ -143,37 +129,6 @@ impl RequestReports for Dispatcher {
                 tally.report(&view, peer.node, task, all, earlier);
             }
             pb::ReportRequestsResponse {}
-        }))
-    }
-}
-
-#[skep_async_impl::async_impl]
-impl VolumeRemovals for Dispatcher {
-    async fn check_volume_removal(
-        &self,
-        request: Request<pb::CheckVolumeRemovalRequest>,
-    ) -> RpcResult<pb::CheckVolumeRemovalResponse> {
-        answer(self.check_removal(&request).map(|()| pb::CheckVolumeRemovalResponse {}))
-    }
-
-    async fn list_own_copies(
-        &self,
-        request: Request<pb::ListEarlierCopiesRequest>,
-    ) -> RpcResult<pb::EarlierCopies> {
-        let view = self.0.group.reader().view();
-        answer(peer(&request).map(|peer| crate::earlier_copies(&view, Some(peer.node))))
-    }
-
-    async fn list_volume_dependents(
-        &self,
-        request: Request<pb::CheckVolumeRemovalRequest>,
-    ) -> RpcResult<pb::ListDependentsResponse> {
-        let (view, name) = (self.0.group.reader().view(), &request.get_ref().name);
-        answer(peer(&request).map(|peer| {
-            let mut response = pb::ListDependentsResponse::default();
-            let needs = view.needs(Resource::Volume { name, node: Some(peer.node) });
-            response.dependents = crate::needs::listed(&needs);
-            response
         }))
     }
 }

@@ -203,19 +203,20 @@ impl Service {
         if !is_new {
             Box::pin(self.swarm.check_current_copy(name, "remove this copy first")).await?;
         }
-        let volume = volumes.create(name, BTreeMap::new())?;
-        if let Some(task) = volume.used_by.first() {
+        // A task that waits for a missing volume would start on the first files.
+        if let Some(task) = volumes.users_of(name).first() {
             let message = format!("cannot import into volume {name}: it is in use by task {task}");
             return Err(Error::new(ErrorKind::FailedPrecondition, message)
                 .hint("scale the service to 0 first, or import into a new volume"));
         }
+        let volume = volumes.create(name, BTreeMap::new())?;
         let result = self.extract(None, location, upload).await;
         // A task or another import may have written to the new volume in the meantime.
         let is_empty = || volume.mountpoint.read_dir().is_ok_and(|mut all| all.next().is_none());
         if result.is_err()
             && is_new
             && is_empty()
-            && let Err(error) = volumes.remove(name).await
+            && let Err(error) = volumes.undo_creation(name).await
         {
             tracing::warn!(%error, "cannot remove the volume of a failed import");
         }

@@ -97,6 +97,7 @@ pub(crate) async fn create_volume(
     request: pb::CreateVolumeRequest,
 ) -> Result<pb::Volume> {
     let pb::CreateVolumeRequest { mut name, mut labels } = request;
+    skep_api::BackupPlan::check_label(&labels)?;
     if name.is_empty() {
         let mut random = [0; 32];
         getrandom::fill(&mut random)

@@ -94,8 +94,7 @@ impl Swarm {
         }
         if kind == ResourceKind::Volume && is_managed {
             let mut leader = VolumeRemovalsClient::new(channel);
-            let call =
-                leader.list_volume_dependents(pb::CheckVolumeRemovalRequest { name: name.into() });
+            let call = leader.list_volume_dependents(removal(name, false));
             if let Ok(Ok(listed)) = tokio::time::timeout(LIST_WAIT_MAX, Box::pin(call)).await {
                 return Ok(listed.into_inner().dependents);
             }
@@ -160,7 +159,7 @@ impl Swarm {
         let (volumes, name) = (self.volume_store().await?, &request.name);
         let volume = volumes.inspect(name)?;
         if volume.anonymous_of.is_none() && volume.used_by.is_empty() {
-            match self.check_volume_removal(by, name, None).await {
+            match self.check_volume_removal(by, removal(name, request.force), None).await {
                 Err(error) if request.force && error.kind == ErrorKind::Unavailable => {}
                 checked => checked?,
             }
@@ -172,7 +171,8 @@ impl Swarm {
     pub(crate) async fn prune_volume(&self, name: &str) -> Result<()> {
         let volumes = self.volume_store().await?;
         if volumes.inspect(name)?.anonymous_of.is_none() {
-            self.check_volume_removal(Caller::Local, name, Some(Pruning::default())).await?;
+            let request = removal(name, false);
+            self.check_volume_removal(Caller::Local, request, Some(Pruning::default())).await?;
         }
         Ok(volumes.remove(name).await?)
     }
@@ -180,11 +180,12 @@ impl Swarm {
     async fn check_volume_removal(
         &self,
         by: Caller,
-        name: &str,
+        request: pb::CheckVolumeRemovalRequest,
         pruning: Option<Pruning>,
     ) -> Result<()> {
-        use tonic::Code::{FailedPrecondition, PermissionDenied, Unimplemented};
+        use tonic::Code::{FailedPrecondition, PermissionDenied};
 
+        let name = request.name.clone();
         let unconfirmed = |why: &str| {
             Error::new(ErrorKind::Unavailable, format!("remove {name}: {why}")).hint(format!(
                 "a service may need it; try again, or run `skep volume rm --force {name}`"
@@ -199,34 +200,30 @@ impl Swarm {
             let is_current = self.catch_up(REMOVAL_WAIT_MAX).await;
             // `--force` does not override a refusal that this manager knows of.
             if is_current || pruning.is_none() {
-                manager.check_volume_removal(by, (name, node), pruning.as_ref())?;
+                manager.check_volume_removal(by, (&request, node), pruning.as_ref())?;
             }
-            return is_current.then_some(()).ok_or_else(no_answer);
+            // Before a prune, the leader also asks the node with the current copy.
+            if !is_current || pruning.is_none() {
+                return is_current.then_some(()).ok_or_else(no_answer);
+            }
         }
         let (mut records, is_named) = (Records::default(), pruning.is_none());
         pruning.iter().for_each(|pruning| records.put(pruning));
-        let mut request = tonic::Request::new(pb::CheckVolumeRemovalRequest { name: name.into() });
+        let mut request = tonic::Request::new(request);
         skep_wire::attach_records(request.metadata_mut(), &records)?;
         let mut leader = VolumeRemovalsClient::new(channel);
-        let call = async {
-            // A leader without this call also ignores `Pruning`.
-            if !is_named {
-                leader.list_volume_dependents(request.get_ref().clone()).await?;
-            }
-            leader.check_volume_removal(request).await
-        };
-        match tokio::time::timeout(REMOVAL_WAIT_MAX, Box::pin(call)).await {
+        let call = Box::pin(leader.check_volume_removal(request));
+        match tokio::time::timeout(REMOVAL_WAIT_MAX, call).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(status)) if status.code() == Unimplemented && !is_named => {
-                let fix = format!("upgrade the managers, or run `skep volume rm {name}`");
-                Err(unconfirmed("the leader's release cannot tell whether it is needed").hint(fix))
-            }
-            // The managers predate live versions, or have removed this node. A removed node can still
-            // hold a service's only data, so the user must name the volume.
-            Ok(Err(status)) if status.code() == Unimplemented => Ok(()),
+            // The managers have removed this node. It can still hold a service's only data, so the
+            // user must name the volume.
             Ok(Err(status)) if status.code() == PermissionDenied && is_named => Ok(()),
             Ok(Err(status)) if status.code() == FailedPrecondition => Err(from_status(&status)),
             _ => Err(no_answer()),
         }
     }
+}
+
+fn removal(name: &str, force: bool) -> pb::CheckVolumeRemovalRequest {
+    pb::CheckVolumeRemovalRequest { name: name.to_owned(), force }
 }

@@ -140,7 +140,7 @@ pub trait LocalManager: Send + Sync {
     fn check_volume_removal(
         &self,
         caller: Caller,
-        volume: (&str, Id<Node>),
+        volume: (&pb::CheckVolumeRemovalRequest, Id<Node>),
         pruning: Option<&Pruning>,
     ) -> Result<()>;
     /// The dependents that `caller` may see. `image` is set if the request names one on `node`.

@@ -47,6 +47,8 @@ pub(crate) enum ShellBug {
     IgnoresConditions,
     /// A node deletes every volume that no task has open.
     PruneAsksNobody,
+    /// A node creates a missing volume again.
+    CreatesMissingVolumes,
     /// The list of problems lacks those of volumes.
     HidesVolumeProblems,
     /// Removing a stack also removes those whose names begin with its name.

@@ -9,6 +9,8 @@ use skep_worker_core::RunJournal;
 pub(crate) struct Machine {
     pub(crate) journal: BTreeMap<Id<Service>, NodeRuns>,
     pub(crate) refuses_writes: bool,
+    /// The volumes that are on its disk or were removed on purpose, in a world that follows them.
+    pub(crate) volumes: Option<std::collections::BTreeSet<String>>,
     pub(crate) clock_error_secs: i64,
     /// The jobs' sandboxes that have started, with the due time of a standing task's run.
     pub(crate) starts: Vec<(Id<Task>, Option<Time>)>,

@@ -316,6 +316,18 @@ impl Worker {
         let (Some(entry), Some(task)) = (self.tasks.get_mut(&id), self.wanted.task(id)) else {
             return;
         };
+        let recorded = self.wanted.extension(id).unwrap_or_default().storage.recorded_volumes;
+        if self
+            .machine
+            .volumes
+            .as_ref()
+            .is_some_and(|all| recorded.iter().any(|it| !all.contains(it)))
+        {
+            let at = turn.now.after(std::time::Duration::from_millis(self.skew_ms));
+            let (why, cause) = ("a volume is missing".to_owned(), skep_worker_core::Cause::Missing);
+            entry.seen.run = Run::Refused { why, cause, at };
+            return;
+        }
         let (image, digest) = Image::parse(&task.grant.image);
         let compiled = digest.is_some_and(|digest| self.compiled.contains(&digest));
         let (time, result) = image.prepare(turn.chance, turn.luck, compiled);

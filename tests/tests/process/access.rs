@@ -42,7 +42,7 @@ const CALLS: &[(Role, &str, &[&str])] = &[
     (Viewer, "Rollouts", &["GetRollout"]),
     (Operator, "Rollouts", &["PromoteRollout", "AbortRollout"]),
     (Viewer, "VolumeMoves", &["ListVolumeMoves", "ListEarlierCopies"]),
-    (Admin, "VolumeMoves", &["MoveVolume", "CancelVolumeMove", "ListForeignVolumes"]),
+    (Admin, "VolumeMoves", &["MoveVolume", "CancelVolumeMove", "ListForeignVolumes", "AbandonVolume", "MatchVolumes", "CheckVolumeRestore"]),
     (Viewer, "Targets", &["ListTargets"]),
     (Operator, "Targets", &["PinNode", "PinNodeTo", "UnpinNode", "UpdateNow"]),
     (Operator, "Sources", &["GetSources", "SaveSources"]),

@@ -54,4 +54,5 @@ mod throughput;
 mod unauthenticated;
 mod upgrade;
 mod volume_moves;
+mod volume_waits;
 mod workers;

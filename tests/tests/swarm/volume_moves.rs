@@ -6,23 +6,23 @@ use anyhow::{Result, ensure};
 use skep_tests::swarm::Swarm;
 use skep_tests::{Finished, files_below, wait_for};
 
-fn skep(swarm: &Swarm, line: &str) -> Result<Finished> {
+pub(crate) fn skep(swarm: &Swarm, line: &str) -> Result<Finished> {
     swarm["m1"].skep(&Vec::from_iter(line.split(' ')))
 }
 
 /// Starts the service `db` on w1.
-fn start(workers: usize) -> Result<Swarm> {
+pub(crate) fn start(workers: usize) -> Result<Swarm> {
     let swarm = Swarm::form(1, workers)?;
     swarm.load("rt-http", "web:1")?;
     swarm["w1"].skep(&["volume", "create", "data"])?.ok()?;
     wait_for("w1's report", || skep(&swarm, "volume move data w1")?.ok(), |_| true)?;
-    let volume = "--mount src=data,dst=/data --label skep.backup_volumes=data";
+    let volume = "--mount src=data,dst=/data";
     skep(&swarm, &format!("service create -d --name db -p 8080:80 {volume} web:1"))?.ok()?;
     Ok(swarm)
 }
 
 /// Keeps writing until the task on `node` has acknowledged a write. Each must follow all before it.
-fn write_until_on(swarm: &Swarm, node: &str, last: &mut u64) -> Result<()> {
+pub(crate) fn write_until_on(swarm: &Swarm, node: &str, last: &mut u64) -> Result<()> {
     let file = swarm[node].data().join("worker/volumes/data/_data/count");
     let write = || {
         let count: u64 = swarm.get("m1", 8080, "/count/data")?.body.parse()?;
@@ -34,7 +34,8 @@ fn write_until_on(swarm: &Swarm, node: &str, last: &mut u64) -> Result<()> {
 }
 
 #[test]
-fn a_drain_moves_a_volume_despite_a_crash_and_a_move_back_keeps_the_old_copy() -> Result<()> {
+fn a_drain_moves_a_volume_despite_a_crash_and_a_move_back_keeps_only_a_changed_copy() -> Result<()>
+{
     let (mut swarm, mut last) = (start(1)?, 0);
     write_until_on(&swarm, "w1", &mut last)?;
     skep(&swarm, "node update --availability drain w1")?.ok()?;
@@ -42,9 +43,14 @@ fn a_drain_moves_a_volume_despite_a_crash_and_a_move_back_keeps_the_old_copy() -
     swarm["w1"].restart()?;
     write_until_on(&swarm, "m1", &mut last)?;
     skep(&swarm, "node update --availability active w1")?.ok()?;
+    fs::write(swarm["w1"].data().join("worker/volumes/data/_data/edited"), "by hand")?;
     let moved = skep(&swarm, "volume move data w1")?.ok()?;
     ensure!(moved.contains("stay there as volume data.old-1"), "{moved}");
     write_until_on(&swarm, "w1", &mut last)?;
+    for node in ["m1", "w1"] {
+        skep(&swarm, &format!("volume move data {node}"))?.ok()?;
+        write_until_on(&swarm, node, &mut last)?;
+    }
     let listed = skep(&swarm, "volume ls --all --format {{.Name}}@{{.Node}}:{{.Status}}")?.ok()?;
     assert_eq!(
         listed,
@@ -62,6 +68,7 @@ fn a_moved_volume_outlasts_a_reboot_a_crash_and_a_prune() -> Result<()> {
     skep(&swarm, "service update -d --constraint-add node.hostname==w2 db")?.ok()?;
     write_until_on(&swarm, "w2", &mut last)?;
     skep(&swarm, "service update -d --constraint-rm node.hostname==w2 db")?.ok()?;
+    skep(&swarm, "swarm update --volume-affinity preferred")?.ok()?;
     let refused = on(&swarm, "w1", "volume export -o old.tar data")?.refused()?;
     ensure!(refused.contains("not the current copy (old copy; the data is on w2)"), "{refused}");
     on(&swarm, "w1", "volume export --earlier -o old.tar data")?.ok()?;
@@ -102,6 +109,7 @@ fn a_task_waits_for_the_reboot_of_the_leader_but_not_for_a_node_that_has_left() 
         &format!("service create --name db --constraint {pin} --mount src=data,dst=/data web:1"),
     )?;
     on(&swarm, &format!("service update --constraint-rm {pin} db"))?;
+    on(&swarm, "swarm update --volume-affinity preferred")?;
     let report = || on(&swarm, &format!("volume move data {leader}"));
     wait_for("the leader's report", report, |_| true)?;
 

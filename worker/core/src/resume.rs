@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use skep_api::{TaskState, Time};
 
-use crate::{Contact, Observed, Run, Step};
+use crate::{Cause, Contact, Observed, Run, Step};
 
 /// As long as managers wait for a node that restarts.
 const RETRY_PERIOD: Duration = Duration::from_secs(30);
@@ -48,7 +48,7 @@ impl ResumeAttempts {
             && seen.contact == Contact::Managed
             && !is_covered;
         match &seen.run {
-            Run::Refused { why, at, .. } if is_counted => {
+            Run::Refused { why, at, cause } if is_counted && *cause != Cause::Missing => {
                 let since = *self.failing_since.get_or_insert(now);
                 if usual == Step::Prepare && *at >= since.after(RETRY_PERIOD) {
                     return Step::Report(seen.troubled(TaskState::Failed, why, now));
@@ -66,7 +66,6 @@ mod tests {
     use skep_api::{TaskStatus, Verdict};
 
     use super::*;
-    use crate::Cause;
 
     fn refused(second: u64) -> Observed {
         let status = TaskStatus { state: TaskState::Running, ..TaskStatus::default() };

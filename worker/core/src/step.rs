@@ -17,6 +17,7 @@
 //! | READY                | prepared      | READY          | `Wait`: the pause point                 |
 //! | more than READY      | prepared      | READY          | report STARTING                         |
 //! | more than READY      | prepared      | STARTING…      | `Start`                                 |
+//! | to run               | lacks a volume | any           | report why, and retry without a limit   |
 //! | to run               | refused       | below STARTING | report REJECTED                         |
 //! | to run               | refused       | STARTING…      | report FAILED, or retry if transient    |
 //! | to run               | running       | below RUNNING  | report RUNNING                          |
@@ -135,6 +136,8 @@ pub enum Cause {
     Passing,
     /// Permanent.
     Lasting,
+    /// The task's data is missing. A replacement would lack it too.
+    Missing,
 }
 
 /// How a run exited on its own.
@@ -496,7 +499,7 @@ fn go_on(desired: TaskState, seen: &Observed, now: Time) -> Step {
 fn refused(seen: &Observed, why: &str, cause: Cause, at: Time, now: Time) -> Step {
     let state = seen.status.state;
     let retry_at = at.after(RETRY_DELAY);
-    if state < TaskState::Starting {
+    if state < TaskState::Starting && cause != Cause::Missing {
         Step::Report(seen.troubled(TaskState::Rejected, why, now))
     } else if cause == Cause::Lasting {
         Step::Report(seen.troubled(TaskState::Failed, why, now))

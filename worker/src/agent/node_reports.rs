@@ -209,9 +209,11 @@ impl NodeReports {
     }
 
     async fn send_volumes(&self) -> Result<(), Status> {
-        let Some(report) = self.inventory.report().await else { return Ok(()) };
-        let request = pb::ReportVolumesRequest::from(&report);
-        self.client.clone().report_volumes(request).await.map(drop)
+        for page in self.inventory.report().await.pages() {
+            self.client.clone().report_volumes(pb::ReportVolumesRequest::from(&page)).await?;
+            self.inventory.accepted(page).await;
+        }
+        Ok(())
     }
 
     /// A node with a long heartbeat period, which saves traffic, reports no more often than it beats.

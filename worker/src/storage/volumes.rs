@@ -14,6 +14,7 @@ mod inventory;
 mod layers;
 mod moves;
 mod owners;
+mod presence;
 mod removal;
 mod restore;
 
@@ -28,7 +29,7 @@ use cap_std::fs::Dir;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use skep_api::{Bytes, DirGrant, DirSource, Error, ErrorKind, Id, STACK_LABEL, Task};
+use skep_api::{Bytes, DirGrant, DirSource, Error, ErrorKind, Id, STACK_LABEL, Task, VolumeReport};
 use skep_durable::Replacement;
 use skep_runtime::{DiskReserve, Space};
 use skep_wire::pb;
@@ -108,6 +109,9 @@ pub enum VolumeError {
     /// The node has not received its assignments yet.
     #[error("remove {0}: the node does not know yet which tasks use it")]
     UseUnknown(String),
+    /// The node has as many named volumes as managers record.
+    #[error("create {0}: a node has at most {max} named volumes", max = VolumeReport::NODE_VOLUMES_MAX)]
+    TooMany(String),
     /// The volumes' root directory cannot be opened.
     #[error("cannot open the volumes `{}`", .0.display())]
     Root(PathBuf, #[source] io::Error),
@@ -141,6 +145,8 @@ struct Inner {
 #[derive(Debug, Default)]
 struct State {
     volumes: BTreeMap<String, Metadata>,
+    /// The named volumes that were removed on purpose, until the managers know.
+    removed: BTreeSet<String>,
     /// The size limit and usage counter of each volume that tasks have open.
     spaces: BTreeMap<String, (Option<Bytes>, Weak<Space>)>,
     /// Whether managers have listed this node's tasks. Until then, any volume may be in use.
@@ -171,6 +177,8 @@ struct Metadata {
     /// Whether an image may still fill it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     awaits_fill: bool,
+    #[serde(default, skip_serializing_if = "moves::History::is_empty")]
+    history: moves::History,
 }
 
 impl Metadata {
@@ -206,6 +214,19 @@ impl Volumes {
 
     /// Removes a volume and all its data, unless a task uses it.
     pub async fn remove(&self, name: &str) -> Result<(), VolumeError> {
+        self.remove_by(name, Self::take_away).await
+    }
+
+    /// Undoes [`Self::create`]. If the volume was missing before, it is missing again.
+    pub async fn undo_creation(&self, name: &str) -> Result<(), VolumeError> {
+        self.remove_by(name, Self::unlink).await
+    }
+
+    async fn remove_by(
+        &self,
+        name: &str,
+        take: fn(&Self, &mut State, &str) -> Result<PathBuf, VolumeError>,
+    ) -> Result<(), VolumeError> {
         let doomed = {
             let mut state = self.0.state.lock();
             if !state.volumes.contains_key(name) {
@@ -218,7 +239,7 @@ impl Volumes {
             if !users.is_empty() {
                 return Err(VolumeError::InUse { name: name.to_owned(), users });
             }
-            self.take_away(&mut state, name)?
+            take(self, &mut state, name)?
         };
         delete(name, doomed).await
     }
@@ -230,6 +251,7 @@ impl Volumes {
         labels: BTreeMap<String, String>,
     ) -> Result<VolumeInfo, VolumeError> {
         check_name(name)?;
+        self.is_present(name);
         self.make_unless_there(&mut self.0.state.lock(), name, labels, None)?;
         self.inspect(name)
     }
@@ -385,7 +407,14 @@ impl Volumes {
         if state.volumes.contains_key(name) {
             return Ok(());
         }
-        let metadata = Metadata::new(labels, anonymous_of);
+        self.add(state, name, Metadata::new(labels, anonymous_of))
+    }
+
+    /// Creates a volume that does not exist.
+    fn add(&self, state: &mut State, name: &str, metadata: Metadata) -> Result<(), VolumeError> {
+        if metadata.anonymous_of.is_none() {
+            state.check_room_for(name)?;
+        }
         make(&self.0.root, name, &metadata).map_err(io_error("create", name))?;
         self.note_change(&metadata);
         state.volumes.insert(name.to_owned(), metadata);
@@ -400,7 +429,7 @@ impl Volumes {
     }
 
     /// Renames a volume so that it disappears at once. Its files can be deleted later.
-    fn take_away(&self, state: &mut State, name: &str) -> Result<PathBuf, VolumeError> {
+    fn unlink(&self, state: &mut State, name: &str) -> Result<PathBuf, VolumeError> {
         let doomed = self.0.root.join(format!("{DELETING}{name}"));
         // Left over if an earlier deletion failed half-way.
         let cleared = remove_all(&doomed);
@@ -428,7 +457,8 @@ impl Volumes {
         }
     }
 
-    fn users_of(&self, name: &str) -> Vec<Id<Task>> {
+    /// The tasks that use a volume, or wait for it.
+    pub fn users_of(&self, name: &str) -> Vec<Id<Task>> {
         self.0.users.lock().get(name).into_iter().flatten().copied().collect()
     }
 }
@@ -439,6 +469,8 @@ impl From<VolumeError> for Error {
         match error {
             VolumeError::Name(_) => Self::invalid(message),
             VolumeError::NotFound(_) => Self::not_found(message),
+            VolumeError::TooMany(_) => Self::new(ErrorKind::FailedPrecondition, message)
+                .hint("remove unused ones with `skep volume prune --all`"),
             VolumeError::InUse { .. } => Self::new(ErrorKind::FailedPrecondition, message)
                 .hint("remove the service or scale it to 0 first"),
             VolumeError::UseUnknown(_) => {
@@ -478,7 +510,9 @@ fn read_all(root: &Path) -> io::Result<State> {
     for entry in fs::read_dir(root)? {
         let entry = entry?;
         let Ok(name) = entry.file_name().into_string() else { continue };
-        if name.starts_with(MAKING) || name.starts_with(DELETING) {
+        if let Some(volume) = name.strip_prefix(presence::REMOVAL_MARK) {
+            state.removed.insert(volume.to_owned());
+        } else if name.starts_with(MAKING) || name.starts_with(DELETING) {
             if let Err(error) = remove_all(&entry.path()) {
                 tracing::warn!(%error, name, "cannot remove the remains of a volume");
             }
@@ -514,6 +548,7 @@ fn make(root: &Path, name: &str, metadata: &Metadata) -> io::Result<()> {
     remove_all(&making)?;
     fs::create_dir_all(making.join(DATA))?;
     write_metadata(&making, metadata)?;
+    presence::clear_name(root, name)?;
     // A guest's synced writes are durable only if the volume's own name is.
     skep_durable::rename(&making, &root.join(name))
 }

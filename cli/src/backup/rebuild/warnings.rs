@@ -8,9 +8,10 @@ use skep_backup::layout::Subject;
 use skep_wire::pb;
 
 use super::Chosen;
+use crate::backup::mounts::{mounted, sources};
 use crate::client::Client;
 use crate::error::CliResult;
-use crate::out;
+use crate::{out, queries};
 
 /// The state may not know the node of a per-node store either, so no successor is chosen for it.
 pub(super) fn unplaced(name: &str, at: Option<Time>) -> String {
@@ -46,14 +47,15 @@ pub(super) fn print_credentials(chosen: &Chosen) {
 
 /// Names the mounted volumes that have no backup.
 pub(super) async fn print_fresh_starts(client: &Client, header: &StateHeader) -> CliResult<()> {
-    let services = client.json("/services").await?;
-    let services = services.as_array().into_iter().flatten();
-    let mounts =
-        services.filter_map(|it| it["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"].as_array());
-    let volumes = mounts.flatten().filter(|mount| mount["Type"] == "volume");
-    for name in BTreeSet::from_iter(volumes.filter_map(|mount| mount["Source"].as_str())) {
-        if !name.is_empty() && header.volumes.iter().all(|(saved, _)| saved != name) {
-            out::note(&format!("warning: volume {name} has no backup, and is empty on new nodes"));
+    let services = queries::services(client, Vec::new()).await?;
+    let specs = Vec::from_iter(services.iter().map(|it| &*it.spec));
+    let saved = header.volumes.iter().map(|(name, _)| name.clone());
+    let saved = BTreeSet::from_iter(sources(client, &specs, saved).await?.into_values());
+    for name in BTreeSet::from_iter(specs.into_iter().flat_map(mounted)) {
+        if !name.is_empty() && !saved.contains(name) {
+            out::note(&format!(
+                "warning: volume {name} has no backup; `skep problems` lists the tasks that wait for it"
+            ));
         }
     }
     Ok(())
@@ -62,6 +64,7 @@ pub(super) async fn print_fresh_starts(client: &Client, header: &StateHeader) ->
 /// Names the backups that are left out, where users could expect them.
 pub(super) fn print_omitted(chosen: &Chosen) {
     let header = &chosen.header;
+    crate::backup::status::omitted(&header.omitted).iter().for_each(|text| out::note(text));
     let volumes = BTreeSet::from_iter(header.volumes.iter().map(|(name, _)| name));
     let own = chosen.source.snapshots().filter(|(set, _)| *set == chosen.source.own().0);
     let unused = own.filter_map(|(_, snapshot)| match &snapshot.subject {
@@ -70,7 +73,7 @@ pub(super) fn print_omitted(chosen: &Chosen) {
     });
     for name in BTreeSet::from_iter(unused) {
         out::note(&format!(
-            "warning: volume {name} is not restored, because no service backed it up at that time; \
+            "warning: volume {name} is not restored, because it was removed or not backed up at that time; \
              `skep restore volume` gives its last backup"
         ));
     }

@@ -149,7 +149,7 @@ async fn restore_volume(client: &Client, args: &RestoreData) -> CliResult<()> {
         return Ok(());
     }
     let target = args.new_name.as_deref().unwrap_or(name);
-    let mut plan = VolumePlan::new(client, backup, target, args.node.as_deref()).await?;
+    let mut plan = VolumePlan::new(client, backup, target, args.node.as_deref(), &[]).await?;
     plan.step.time = time;
     if approve(&[&plan.step], &args.flags)? {
         let undo = new_undo(client, &source, &args.flags).await?;

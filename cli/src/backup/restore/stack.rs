@@ -23,9 +23,10 @@ use skep_wire::pb::store_details::State;
 
 use super::store::StorePlan;
 use super::undo::Undo;
-use super::volume::{self, VolumePlan, mounted, ready_nodes};
+use super::volume::{self, VolumePlan, ready_nodes};
 use super::{Step, approve, maintenance, secrets};
 use crate::args::RestoreStack;
+use crate::backup::mounts::{self, mounted};
 use crate::backup::rebuild::load_image;
 use crate::backup_save::is_named;
 use crate::backup_source::Source;
@@ -257,9 +258,28 @@ impl SavedStack<'_> {
         Ok(plans)
     }
 
-    /// The volumes that were backed up at that time, each with its nodes.
-    fn saved_volumes(&self) -> BTreeMap<String, BTreeSet<Id<Node>>> {
-        let is_own = |name: &str| self.services.iter().flat_map(mounted).any(|it| it == name);
+    /// The volumes that have a backup or exist and that `specs` mount, each with its source in the mount.
+    async fn sources<'s>(
+        &self,
+        client: &Client,
+        specs: impl Iterator<Item = &'s ServiceSpec>,
+        present: &[pb::Volume],
+    ) -> CliResult<BTreeMap<String, String>> {
+        let saved = self.source.snapshots().filter_map(|(_, it)| match &it.subject {
+            Subject::Volume(name, _) => Some(name),
+            _ => None,
+        });
+        let listed = self.header.volumes.iter().map(|(name, _)| name);
+        let names = saved.chain(listed).chain(present.iter().map(|it| &it.name)).cloned();
+        mounts::sources(client, &Vec::from_iter(specs), names).await
+    }
+
+    /// Those of the `own` volumes that were backed up at that time, each with its nodes.
+    fn saved_volumes(
+        &self,
+        own: &BTreeMap<String, String>,
+    ) -> BTreeMap<String, BTreeSet<Id<Node>>> {
+        let is_own = |name: &str| own.contains_key(name);
         let mut saved = self.header.volumes.clone();
         saved.retain(|(name, _)| is_own(name));
         for backup in self.source.until(self.at).filter(|(_, it)| it.time > self.time) {
@@ -297,7 +317,9 @@ impl SavedStack<'_> {
 
     pub(super) async fn volumes(&self, client: &Client) -> CliResult<Vec<VolumePlan>> {
         let ready = Vec::from_iter(ready_nodes(client).await?.iter().map(|it| it.id.to_string()));
-        let (saved, present) = (self.saved_volumes(), volume::present(client).await?);
+        let present = volume::present(client).await?;
+        let own = self.sources(client, self.services.iter(), &present).await?;
+        let saved = self.saved_volumes(&own);
         let (mut plans, foreign) =
             (Vec::<VolumePlan>::new(), self.foreign(client, &present).await?);
         for (name, nodes) in &saved {
@@ -343,13 +365,9 @@ impl SavedStack<'_> {
                 }
             }
         }
-        let mut missing = BTreeSet::new();
-        for spec in &self.services {
-            missing.extend(mounted(spec).filter(|source| {
-                let mut known = saved.keys().chain(present.iter().map(|it| &it.name));
-                !known.any(|name| name == source)
-            }));
-        }
+        let known = saved.keys().chain(present.iter().map(|it| &it.name));
+        let known = BTreeSet::from_iter(known.filter_map(|name| own.get(name)).map(String::as_str));
+        let missing = &BTreeSet::from_iter(self.services.iter().flat_map(mounted)) - &known;
         missing.iter().for_each(|source| out::note(&without_backup("volume", source)));
         if !self.keeps_data && !self.args.undo {
             let is_told = |name: &str| saved.contains_key(name) && foreign.contains_key(name);
@@ -386,7 +404,7 @@ impl SavedStack<'_> {
         backup: (&str, &Snapshot),
     ) -> CliResult<VolumePlan> {
         self.source.check_branch(backup, self.at)?;
-        let mut plan = VolumePlan::new(client, backup, name, None).await?;
+        let mut plan = VolumePlan::new(client, backup, name, None, &self.request.services).await?;
         plan.step.time = self.source.volume_time(backup, self.at);
         Ok(plan)
     }
@@ -399,10 +417,11 @@ impl SavedStack<'_> {
         plans: &[VolumePlan],
     ) -> CliResult<()> {
         let nodes = ready_nodes(client).await?;
-        let specs = || self.services.iter().chain(self.present.iter().map(|it| &*it.spec));
+        let specs = self.services.iter().chain(self.present.iter().map(|it| &*it.spec));
+        let own = self.sources(client, specs, present).await?;
         for pb::Volume { name, node, .. } in present {
             let is_replaced = plans.iter().any(|it| it.destination() == format!("{name}@{node}"));
-            if !is_replaced && specs().flat_map(mounted).any(|it| it == name) {
+            if !is_replaced && own.contains_key(name) {
                 let moves = crate::volume::current_nodes(client, name).await?;
                 if moves.keys().any(|old| old.to_string() == *node) {
                     continue;
@@ -473,7 +492,8 @@ fn may_lack_later_state<'a>(
 }
 
 fn without_backup(kind: &str, name: &str) -> String {
-    format!("warning: {kind} {name} has no backup from that time; if it is gone, it starts empty")
+    let fate = if kind == "volume" { "see `skep problems`" } else { "it starts empty" };
+    format!("warning: {kind} {name} has no backup from that time; if it is gone, {fate}")
 }
 
 #[cfg(test)]

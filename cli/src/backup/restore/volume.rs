@@ -10,13 +10,15 @@
 //! | one other node has a volume of that name | that one |
 //! | only one node is ready | that one |
 //! | otherwise | none: the user chooses |
+//!
+//! The leader then confirms that the volume's tasks could run there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Seek};
 
 use futures_util::StreamExt;
-use skep_api::{Id, MountKind, Node, NodeState, Records, ServiceSpec, Time};
+use skep_api::{Id, Node, NodeState, Records, Time};
 use skep_backup::VolumeIntent;
 use skep_backup::layout::{Snapshot, Subject};
 use skep_backup::volume::{SaveReplaced, SeparateVolumes};
@@ -44,11 +46,13 @@ pub(super) struct VolumePlan {
 }
 
 impl VolumePlan {
+    /// `services` are those that will mount the volume, unless they are the present ones.
     pub(super) async fn new(
         client: &Client,
         (set, snapshot): (&str, &Snapshot),
         name: &str,
         node: Option<&str>,
+        services: &[pb::ServiceSpec],
     ) -> CliResult<Self> {
         check_owner(client, snapshot, name).await?;
         let copies = copies(client, name).await?;
@@ -66,6 +70,11 @@ impl VolumePlan {
                 choose_node(&queries::nodes(client).await?, origin, name, &copies, &moves)?
             }
         };
+        let mut check = pb::CheckVolumeRestoreRequest::default();
+        (check.volume, check.node) = (name.to_owned(), chosen.id.to_string());
+        check.origin = snapshot.node.filter(|_| node.is_none()).map(|it| it.to_string());
+        check.services = services.to_vec();
+        client.volume_moves().check_volume_restore(check).await?;
         let copy = copies.iter().find(|copy| copy.node == chosen.id.to_string());
         let intent = if copy.is_some() { VolumeIntent::Replace } else { VolumeIntent::Create };
         intent.check(&chosen.description.hostname, chosen.description.level)?;
@@ -190,14 +199,6 @@ pub(super) async fn holder_then(
     let newest = source.newest_copies((name, at), &moves);
     let only = newest.values().next().filter(|_| newest.len() == 1 && !moves.is_empty());
     Ok(only.and_then(|(_, it)| it.node).map(|node| node.to_string()))
-}
-
-/// The names of the volumes that a service mounts, which may be templates.
-pub(super) fn mounted(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
-    spec.task.component.mounts.iter().filter_map(|mount| match &mount.kind {
-        MountKind::Volume { source, .. } => source.as_deref(),
-        _ => None,
-    })
 }
 
 /// A tenant that has taken over a name gets the earlier owner's data only through `--as`.

@@ -22,11 +22,13 @@ pub(crate) async fn check_volumes(
     let (tokio, is_measured) = (Handle::current(), !job.measured.is_empty());
     let checked = on_thread(move || {
         let _context = tokio.enter();
-        volumes.check(&job).map(|()| job.measured.iter().map(|it| volumes.size(it)).sum::<u64>())
+        volumes.check(&job)?;
+        let sizes = job.measured.iter().map(|it| volumes.size(it));
+        Result::Ok(sizes.fold([0, 0], |sum, size| [sum[0] + size[0], sum[1] + size[1]]))
     })?;
-    let bytes = checked.await.map_err(unavailable)??;
+    let size: [u64; 2] = checked.await.map_err(unavailable)??;
     if is_measured {
-        streams.send_piece(bytes.to_be_bytes().to_vec()).await.map_err(unavailable)?;
+        streams.send_piece(size.map(u64::to_be_bytes).concat()).await.map_err(unavailable)?;
     }
     Ok(())
 }
@@ -38,7 +40,7 @@ pub(crate) async fn move_volume(
     job: pb::VolumeJob,
     streams: &mut JobStreams<'_>,
 ) -> Result<()> {
-    let name = job.volume;
+    let name = job.volume.clone();
     if !job.receives {
         let (sender, mut pieces) = mpsc::channel(1);
         let sent = on_thread(move || volumes.send(&name, &mut Outgoing(sender)))?;
@@ -52,7 +54,7 @@ pub(crate) async fn move_volume(
     let ((sender, mut stream), tokio) = (Incoming::channel(), Handle::current());
     let received = on_thread(move || {
         let (_turn, _context) = (turn, tokio.enter());
-        volumes.receive(&name, &mut stream)?;
+        volumes.receive(&job, &mut stream)?;
         // Its next backup starts no branch, even if this node has backed up an older copy.
         volumes.directory(&name).iter().for_each(|directory| mark_restored(directory));
         Ok(())

@@ -83,8 +83,8 @@ pub trait Volumes: Send + Sync {
     /// Verifies and installs a volume. Other files of that name stay as another volume. Needs the
     /// context of a tokio runtime.
     #[doc(hidden)]
-    fn receive(&self, name: &str, _stream: &mut dyn Read) -> Result<()> {
-        Err(Error::invalid(format!("this node cannot receive volume {name}")))
+    fn receive(&self, job: &skep_wire::pb::VolumeJob, _stream: &mut dyn Read) -> Result<()> {
+        Err(Error::invalid(format!("this node cannot receive volume {}", job.volume)))
     }
 
     /// Fails unless the disk confirms all that the leader asks before a move.
@@ -93,10 +93,10 @@ pub trait Volumes: Send + Sync {
         Err(Error::invalid("this node cannot check its volumes"))
     }
 
-    /// The least room that a copy of a volume needs, in bytes. Blocks.
+    /// The bytes and the inodes that a copy of a volume takes. Blocks.
     #[doc(hidden)]
-    fn size(&self, _name: &str) -> u64 {
-        0
+    fn size(&self, _name: &str) -> [u64; 2] {
+        [0; 2]
     }
 
     /// The directory that has a volume's `_data`, and room for the notes of its backups. Without

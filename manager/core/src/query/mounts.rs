@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use skep_api::{
-    Id, Mode, MountKind, Node, STACK_LABEL, Service, ServiceSpec, Slot, StorageGrant, Task, Tenant,
+    Compat, Id, Mode, MountKind, Node, STACK_LABEL, Service, ServiceSpec, Slot, StorageGrant, Task,
+    Tenant, standalone,
 };
 
 use crate::query::expand::{Context, expand};
@@ -30,11 +31,23 @@ pub(crate) fn has_volumes(spec: &ServiceSpec) -> bool {
     sources(spec).next().is_some()
 }
 
+/// Whether `spec` may mount one of these volumes. It is cheap, and expands no template.
+pub(crate) fn may_mount(spec: &ServiceSpec, is_meant: impl Fn(&str) -> bool) -> bool {
+    sources(spec).any(|source| source.contains("{{") || is_meant(source))
+}
+
 impl View {
-    /// Whether the tasks of `spec` have `volume_affinity: required`, or get it from the swarm.
+    /// Whether a slot of `spec` that has had a volume waits for it. A standalone task names its node,
+    /// and gets the volumes that are there.
     pub(crate) fn requires_volumes(&self, spec: &ServiceSpec) -> bool {
+        let by_default = || self.compat() == Compat::Skep && !standalone::is_marked(spec);
+        self.stated_affinity(spec).unwrap_or_else(by_default)
+    }
+
+    /// Whether `volume_affinity` is `required`, if the service or the swarm states it.
+    pub(crate) fn stated_affinity(&self, spec: &ServiceSpec) -> Option<bool> {
         match spec.labels.contains_key("skep.volume_affinity") {
-            true => spec.requires_volumes(),
+            true => Some(spec.requires_volumes()),
             false => self.swarm_settings().requires_volumes,
         }
     }
@@ -150,7 +163,6 @@ pub(crate) fn mounted_by(
     spec: &ServiceSpec,
 ) -> BTreeSet<(String, bool)> {
     let mut names = BTreeSet::new();
-    let is_numbered = matches!(spec.mode, Mode::Replicated { .. } | Mode::ReplicatedJob { .. });
     for mount in &spec.task.component.mounts {
         let MountKind::Volume { source: Some(source), labels } = &mount.kind else { continue };
         let is_declared = labels.get(STACK_LABEL).is_some_and(|it| it == stack);
@@ -158,26 +170,63 @@ pub(crate) fn mounted_by(
             names.insert((source.clone(), is_declared));
             continue;
         }
-        let varies_by_node = !is_numbered || source.contains(".Node.");
+        let varies_by_node = !is_numbered(spec) || source.contains(".Node.");
         for node in view.nodes().take(if varies_by_node { usize::MAX } else { 1 }) {
-            let context = Context {
-                service_id: service.to_string(),
-                service_name: &spec.name,
-                service_labels: &spec.labels,
-                node_id: node.id.to_string(),
-                node_hostname: &node.description.hostname,
-                node_os: &node.description.os,
-                node_arch: &node.description.arch,
-                node_labels: None,
-                // Like a task's ID, the service's is in no name that another stack chose.
-                task_id: service.to_string(),
-                task_name: format!("{}.{}", spec.name, service),
-                task_slot: if is_numbered { ANY_SLOT.to_string() } else { node.id.to_string() },
-            };
-            names.extend(expand(source, &context.for_spec(spec)).map(|name| (name, is_declared)));
+            names.extend(pattern((service, spec), source, node).map(|name| (name, is_declared)));
         }
     }
     names
+}
+
+/// The name that a mount's `source` has on `node`, in any slot: see [`may_be_equal`].
+pub(crate) fn pattern(
+    (service, spec): (Id<Service>, &ServiceSpec),
+    source: &str,
+    node: &Node,
+) -> Option<String> {
+    if !source.contains("{{") {
+        return Some(source.to_owned());
+    }
+    let context = Context {
+        service_id: service.to_string(),
+        service_name: &spec.name,
+        service_labels: &spec.labels,
+        node_id: node.id.to_string(),
+        node_hostname: &node.description.hostname,
+        node_os: &node.description.os,
+        node_arch: &node.description.arch,
+        node_labels: None,
+        // Like a task's ID, the service's is in no name that another stack chose.
+        task_id: service.to_string(),
+        task_name: format!("{}.{}", spec.name, service),
+        task_slot: if is_numbered(spec) { ANY_SLOT.to_string() } else { node.id.to_string() },
+    };
+    expand(source, &context.for_spec(spec)).ok()
+}
+
+/// The source of the mount through which `spec` can have the volume `name` on one of today's nodes.
+pub(crate) fn source_of<'a>(view: &View, spec: &'a ServiceSpec, name: &str) -> Option<&'a str> {
+    let service = view.service_named(&spec.name).map_or(Id::from_u128(0), |it| it.id);
+    sources(spec).find(|source| match source.contains("{{") {
+        false => *source == name,
+        true => view.nodes().any(|node| {
+            pattern((service, spec), source, node).is_some_and(|it| may_be_equal(&it, name))
+        }),
+    })
+}
+
+/// Whether a mount of `spec` with this source has other data on each node, and never moves.
+pub(crate) fn is_per_node(spec: &ServiceSpec, source: &str) -> bool {
+    !is_numbered(spec) || refers_to(source, ".Node.")
+}
+
+/// Whether [`pattern`] has given a name that stands for several.
+pub(crate) fn is_for_any_slot(pattern: &str) -> bool {
+    pattern.contains(ANY_SLOT)
+}
+
+fn is_numbered(spec: &ServiceSpec) -> bool {
+    matches!(spec.mode, Mode::Replicated { .. } | Mode::ReplicatedJob { .. })
 }
 
 /// Whether two names are equal, if a number that contains [`ANY_SLOT`] equals every number.

@@ -10,11 +10,12 @@
 use std::collections::BTreeSet;
 
 use skep_api::{
-    Availability, Error, ErrorKind, Id, Node, NodeState, Result, Service, Task, TaskState,
+    Availability, Error, ErrorKind, Id, Node, NodeState, Result, Service, ServiceSpec, Task,
+    TaskState,
 };
 
 use crate::query::constraint::all_hold;
-use crate::query::mounts::{Mounts, has_volumes, split_key};
+use crate::query::mounts::{Mounts, may_mount, split_key};
 use crate::state::{Phase, View, VolumeMove, copy_key, name_some};
 
 impl VolumeMove {
@@ -23,7 +24,7 @@ impl VolumeMove {
         self.phase != Phase::Failed
     }
 
-    fn stops_tasks(&self) -> bool {
+    pub(crate) fn stops_tasks(&self) -> bool {
         self.is_active() && self.to.is_some() && !self.awaits_check
     }
 
@@ -42,6 +43,7 @@ impl VolumeMove {
             _ if view.is_lost(self.from) => format!("cannot leave {from} until that node is back"),
             Some(to) if self.to == Some(self.from) => format!("gets its tasks back on {to}"),
             Some(to) => format!("is moving from {from} to {to}"),
+            None if self.is_queued => format!("waits for its turn to leave {from}"),
             None if view
                 .node(self.from)
                 .is_some_and(|it| it.spec.availability == Availability::Drain) =>
@@ -134,10 +136,11 @@ pub(crate) fn awaited(view: &View, task: &Task) -> Option<String> {
     waiting(view, task, None, |it| !it.is_return || it.stops_tasks())
 }
 
-/// Whether a task waits for a move that has both of its nodes. That is progress, however long it takes.
+/// Whether a task waits for a move that has both of its nodes, or for its turn. That is progress, however long it takes.
 #[doc(hidden)]
 pub fn awaits_transfer(view: &View, task: &Task) -> bool {
-    let is_under_way = |it: &VolumeMove| it.stops_tasks() && !view.is_lost(it.from);
+    let is_under_way =
+        |it: &VolumeMove| (it.stops_tasks() || it.is_queued) && !view.is_lost(it.from);
     task.is_active() && task.node.is_none() && waiting(view, task, None, is_under_way).is_some()
 }
 
@@ -155,20 +158,36 @@ fn waiting(
     Some(format!("waiting for volume {own}, which {}", moving.describe(view)))
 }
 
-/// Whether a task stays on its drained node, because its volumes have nowhere to go yet.
+/// Whether a task stays on its drained node, because the copy of its volumes has not begun.
 pub(crate) fn keeps(view: &View, task: &Task) -> bool {
-    let is_planned = |it: &&VolumeMove| Some(it.from) == task.node && !it.stops_tasks();
-    active(view).filter(is_planned).any(|it| {
-        let mounts = Mounts::of(view, task).filter(|_| task.slot.node().is_none());
-        !view.is_lost(it.from)
-            && mounts.is_some_and(|own| !own.portable_names().is_disjoint(&it.volumes))
-    })
+    let own = || leaving(view, task, task.node?);
+    own().is_some_and(|it| !it.stops_tasks() && !view.is_lost(it.from))
 }
 
-/// The services that may have such tasks.
+/// The drained node on which a waiting task starts, because its volumes cannot leave that yet.
+pub(crate) fn refuge(view: &View, task: &Task, home: Id<Node>) -> Option<Id<Node>> {
+    let node = view.node(home).filter(|it| it.spec.availability == Availability::Drain)?;
+    let moving = leaving(view, task, home).filter(|it| it.to.is_none());
+    moving.filter(|_| node.status.state == NodeState::Ready).map(|it| it.from)
+}
+
+/// The move that takes the volumes of `task` from `node`.
+fn leaving<'a>(view: &'a View, task: &Task, node: Id<Node>) -> Option<&'a VolumeMove> {
+    active(view).next().filter(|_| task.slot.node().is_none())?;
+    let names = Mounts::of(view, task)?.portable_names();
+    // A drain has a move for each service, and most are named after one of its volumes.
+    let named = names.iter().filter_map(|name| view.get::<VolumeMove>(&copy_key(name, node)));
+    let mut all = named.filter(|it| it.is_active()).chain(active(view));
+    all.find(|it| it.from == node && !names.is_disjoint(&it.volumes))
+}
+
+/// The services whose tasks a move may stop.
 pub(crate) fn services(view: &View) -> impl Iterator<Item = &Service> {
-    let all = active(view).next().map(|_| view.services());
-    all.into_iter().flatten().filter(|it| view.specs_of(it.id).any(|spec| has_volumes(spec)))
+    let stopping = active(view).filter(|it| it.stops_tasks());
+    let names = BTreeSet::from_iter(stopping.flat_map(|it| &it.volumes).map(String::as_str));
+    let all = names.first().map(|_| view.services());
+    let mounts = move |spec: &ServiceSpec| may_mount(spec, |name| names.contains(name));
+    all.into_iter().flatten().filter(move |it| view.specs_of(it.id).any(|spec| mounts(spec)))
 }
 
 pub(crate) fn is_connected(view: &View, node: Id<Node>) -> bool {

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{Node, Service, Task};
+use skep_api::{Id, Node, Service, Task};
 
 use super::View;
 use super::map::Versions;
-use super::records::{Recompute, recompute};
+use super::records::{Recompute, recompute, volume_holder};
 use super::table::{Row, Table};
 
 /// The changes between two views that can affect assignments.
@@ -18,6 +18,8 @@ pub(crate) struct Difference<'a> {
     pub(crate) tasks: Vec<Versions<'a, Task>>,
     /// What the kinds of the written and removed records affect.
     pub(crate) records: BTreeSet<Recompute>,
+    /// The nodes whose volumes those records describe.
+    pub(crate) volume_holders: BTreeSet<Id<Node>>,
     /// Whether the swarm's spec, authority or feature level changed.
     pub(crate) swarm: bool,
     /// Whether another object changed that any task may depend on.
@@ -32,11 +34,13 @@ impl View {
         let new = self.tables();
         let old = before.tables();
         let records = new.records.changed_since(&old.records);
+        let records = || records.iter().flatten().flatten().copied();
         let ingress =
             |view: &Self| view.network_named(super::stack_view::INGRESS_NETWORK).map(|it| it.id);
         Difference {
             before,
-            records: records.into_iter().flatten().flatten().map(recompute).collect(),
+            records: records().map(recompute).collect(),
+            volume_holders: records().filter_map(volume_holder).collect(),
             nodes: new.nodes.changed_since(&old.nodes),
             services: new.services.changed_since(&old.services),
             tasks: new.tasks.changed_since(&old.tasks),

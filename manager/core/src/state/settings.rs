@@ -17,7 +17,7 @@ use skep_api::{
 };
 
 use super::{Tables, View};
-use crate::state::labels::{INVOKE_LABEL, RunOf, volumes_of};
+use crate::state::labels::{INVOKE_LABEL, RunOf};
 
 /// What the labels of one spec mean. Routes have their own index, in [`super::routes`].
 #[derive(Clone, Debug, PartialEq)]
@@ -48,8 +48,6 @@ pub(crate) struct ServiceSettings {
     pub(crate) mounts: Vec<(Mount, Option<Bytes>)>,
     /// The spec's health check, completed by its image's.
     pub(crate) healthcheck: Option<skep_api::Healthcheck>,
-    /// The full names of the volumes that are backed up.
-    pub(crate) backup_volumes: Vec<String>,
     pub(crate) autoscale: Option<Autoscale>,
     /// As stated, or as implied by an autoscaling minimum of zero.
     pub(crate) scale_to_zero: Option<ScaleToZero>,
@@ -140,7 +138,6 @@ impl ServiceSettings {
             stores: StoreSpec::declared(labels),
             mounts: mounts.map(|it| (it.clone(), volume_size(it))).collect(),
             healthcheck: component.healthcheck.clone(),
-            backup_volumes: volumes_of(spec),
             autoscale: spec.autoscale(),
             scale_to_zero: spec.scale_to_zero(),
             backs_off: spec.backs_off(),

@@ -172,6 +172,28 @@ fn level_10_records() -> [Change; 4] {
     ]
 }
 
+/// The records that level 11 extended.
+fn level_11_records() -> [Change; 4] {
+    let [id, other] = [12, 14].map(Id::<()>::from_u128);
+    let rival = json!({"node": other, "cause": "unknown", "is_rival": true});
+    let volume = json!({
+        "name": "mail", "node": id, "hostname": "n1", "released": ["db.1"], "earlier": [rival],
+    });
+    let queued = json!({
+        "volumes": ["mail"], "from": id, "to": null, "phase": "draining", "returning": [],
+        "error": "", "failed_on": [], "retry_at": null, "is_queued": true, "bytes": 7,
+        "failed_copies": 2,
+    });
+    let held = json!({"mail": {"created_secs": 1, "moves": 2, "opts_out": true}});
+    let missing = json!({"volumes": {}, "missing": {"logs": {"created_secs": 1}}});
+    [
+        record(format!("node-volumes/{id}"), &json!({"volumes": held, "restored_ns": 7})),
+        record(format!("node-volumes/{id}/1"), &missing),
+        record(format!("volume/mail@{id}"), &volume),
+        record(format!("volume-move/mail@{id}"), &queued),
+    ]
+}
+
 /// The records of a lent key, from level 9.
 fn loan_records() -> [Change; 2] {
     let upstream = json!({
@@ -236,7 +258,7 @@ fn all_entries() -> Vec<Entry> {
     let changes = objects.into_iter().map(Change::Create);
     let mut settings = SwarmSettings::default();
     settings.reserved_names.insert("www".to_owned());
-    settings.requires_volumes = true;
+    settings.requires_volumes = Some(true);
     let mut tenant = Tenant::new("t1".to_owned(), "ann");
     tenant.fresh_stacks.insert("ann".to_owned());
     let mut group = StoreGroup::new(Id::from_u128(11));
@@ -251,7 +273,7 @@ fn all_entries() -> Vec<Entry> {
     ];
     let records =
         records.into_iter().chain(private_records()).chain(level_9_records()).chain(loan_records());
-    let records = records.chain(level_10_records());
+    let records = records.chain(level_10_records()).chain(level_11_records());
     let changes = changes.chain([used]).chain(records).chain([Change::Level(FEATURE_LEVEL)]);
     let last = Entry { time: Time::from_secs(50), changes: changes.collect() };
     applied.chain([last]).collect()

@@ -28,7 +28,7 @@ import { dated } from "./date.js";
  */
 
 /** @type {Record<string, string>} */
-const GRADES = { Current: "good", OK: "good", Behind: "busy" };
+const GRADES = { Current: "good", OK: "good", Behind: "busy", Offline: "busy" };
 
 /** @param {string[] | undefined} lines */
 const warnings = (lines) => Boolean(lines?.length) &&
@@ -106,9 +106,9 @@ export function backups(changed) {
   ];
   return ["Backups", [
     alert(error ? `${value ? "This status is outdated: " : ""}${error}` : value?.error),
-    warnings(value?.warnings),
+    warnings(value?.warnings.concat(value.omitted)),
     value && summary({ Target: value.target, Interval: period(value.interval), Retention: period(value.retention) }),
-    h("p", { key: "lead", class: "soft" }, "Select a name for the command that restores it. A volume is backed up only if a service lists it in ", h("code", null, "backup_volumes"), "."),
+    h("p", { key: "lead", class: "soft" }, "Select a name for the command that restores it. Every named volume is backed up, unless it or its node has the label ", h("code", null, "skep.backup=false"), "."),
     (value || !error) && table({
       id: "backups", label: "Backups", rows: value?.items, key, columns, below: (row) => isOpen(key(row)) && restoring(row), empty: "Nothing is backed up yet.",
     }, changed),

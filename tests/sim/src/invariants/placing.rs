@@ -1,5 +1,5 @@
 //! Drained, paused, down and unknown nodes get no new tasks; constraints and per-node replica
-//! limits hold.
+//! limits hold. A drained node does get a task whose volumes are waiting to leave it.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,13 @@ pub(super) fn check(applied: &Applied) -> Checked {
             continue;
         }
         let takes = |node: &&Node| {
-            node.spec.availability == Availability::Active && node.status.state == NodeState::Ready
+            let is_open = match node.spec.availability {
+                Availability::Drain => {
+                    [&applied.before, view].iter().any(|it| is_kept(it, task, node))
+                }
+                other => other == Availability::Active,
+            };
+            is_open && node.status.state == NodeState::Ready
         };
         let Some(node) = node.filter(takes) else {
             return Err(format!("{} was put on a node that takes none", name(view, task)));
@@ -36,6 +42,11 @@ pub(super) fn check(applied: &Applied) -> Checked {
         most_replicas(view, task, spec)?;
     }
     Ok(())
+}
+
+fn is_kept(view: &View, task: &Task, node: &Node) -> bool {
+    view.spec_of(task).is_some_and(|spec| !spec.task.component.mounts.is_empty())
+        && skep_manager_core::volume_moves::all(view).iter().any(|it| it.from == node.id)
 }
 
 /// The only kind of constraint that the simulator's users write.

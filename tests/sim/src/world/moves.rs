@@ -13,7 +13,7 @@ use skep_api::{
     Availability, Compat, Id, Mount, MountKind, Node, NodeState, ReportedVolume, ServiceSpec, Task,
     TaskState, Time, VolumeReport,
 };
-use skep_manager_core::volume_moves::{self, MoveRequest, Transfer};
+use skep_manager_core::volume_moves::{self, Load, MoveRequest, Transfer};
 use skep_manager_core::{
     Change, Object, ServiceWrite, View, admit_create_service, admit_update_service,
     admit_volume_report, note_rollouts,
@@ -181,14 +181,15 @@ impl Site {
                 return submit(
                     world,
                     format!("checked: {error:?}"),
-                    Ok(transfer.conclude(view, error)),
+                    Ok(concluded(view, transfer, error, Load::default())),
                 );
             }
             let error = world.chance.permille(150).then_some("the disk is full");
             let arrived = transfer.volumes.iter().skip(usize::from(error.is_some()));
             let read = read.into_iter().skip(usize::from(error.is_some()));
             self.disks.extend(arrived.map(|name| (transfer.to, name.clone())).zip(read));
-            submit(world, format!("copied: {error:?}"), Ok(transfer.conclude(view, error)));
+            let changes = concluded(view, transfer, error, Load::default());
+            submit(world, format!("copied: {error:?}"), Ok(changes));
         } else if let Some(transfer) = due.pop().filter(|_| self.copying.is_none()) {
             let count = |name: &String| self.disks.get(&(transfer.from, name.clone())).copied();
             let read = transfer.volumes.iter().map(|name| count(name).unwrap_or(0)).collect();
@@ -224,6 +225,11 @@ fn operate(world: &mut World) {
             submit(world, format!("update {}", service.spec.name), changes);
         }
     }
+}
+
+/// The changes that store the outcome of one transfer.
+pub(super) fn concluded(view: &View, of: Transfer, error: Option<&str>, load: Load) -> Vec<Change> {
+    volume_moves::conclude(view, &[(of, error.map_or(Ok(load), |it| Err(it.to_owned())))])
 }
 
 /// The nodes that take part in a transfer.

@@ -73,7 +73,7 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Filtered, "NodeControl", "Info OpenPage ListImages ListVolumes ListLocalCopies ListDependents"),
     (Closed, "NodeReports", "ReportVolumes ReportBusyTasks"),
     (Closed, "RequestReports", "ReportRequests"),
-    (Closed, "VolumeMoves", "MoveVolume CancelVolumeMove ListVolumeMoves ListEarlierCopies ListForeignVolumes"),
+    (Closed, "VolumeMoves", "MoveVolume CancelVolumeMove ListVolumeMoves ListEarlierCopies ListForeignVolumes AbandonVolume MatchVolumes CheckVolumeRestore"),
     (Closed, "VolumeRemovals", "ListOwnCopies CheckVolumeRemoval ListVolumeDependents"),
     (Closed, "Problems", "CreateWebhook ListWebhooks RemoveWebhook ResumeWebhook TestWebhook"),
     (Closed, "Problems", "AcknowledgeProblem UnacknowledgeProblem ReportFaults"),

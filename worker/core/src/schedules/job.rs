@@ -173,7 +173,7 @@ impl Job {
                 Some((_, why)) => why,
                 None => return self.end(RunState::Complete, date),
             },
-            Run::Refused { why, cause: Cause::Passing, .. } => {
+            Run::Refused { why, cause: Cause::Passing | Cause::Missing, .. } => {
                 active.retry = Some((why.clone(), now.after(RETRY_DELAY)));
                 return;
             }

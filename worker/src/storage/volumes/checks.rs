@@ -1,5 +1,6 @@
 //! Answers the leader's questions before a move: the facts that only this node's disk has.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -14,6 +15,10 @@ use crate::storage::binds::Binds;
 
 /// The digest of the files that an image gave a volume, beside its data.
 const FILL_DIGEST: &str = "fill.digest";
+/// The block size in which a volume is measured. A destination with larger blocks adds the difference.
+const BLOCK_BYTES: u64 = 4096;
+/// A volume's own directory, its data directory and its metadata.
+const OWN_FILES: u64 = 3;
 /// The tasks have ended, but the node may not have heard that a standby task is withdrawn.
 pub(super) const RELEASE_TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -28,6 +33,10 @@ impl Volumes {
     pub(super) fn confirm(&self, job: &pb::VolumeCheckJob) -> Result<(), Error> {
         let binds = self.0.state.lock().binds.clone();
         job.binds.iter().try_for_each(|source| binds.open(source, "a task's path").map(drop))?;
+        if let Some(name) = job.present.iter().find(|name| !self.is_present(name)) {
+            let message = format!("volume {name} is missing from its node's disk");
+            return Err(Error::new(ErrorKind::FailedPrecondition, message));
+        }
         for name in &job.blank {
             check_name(name)?;
             if job.is_unused {
@@ -38,20 +47,27 @@ impl Volumes {
                 return Err(Error::new(ErrorKind::FailedPrecondition, message));
             }
         }
-        job.arriving_bytes.map_or(Ok(()), |bytes| self.check_room(bytes))
+        job.arriving_bytes.map_or(Ok(()), |bytes| self.check_room(bytes, job.arriving_files))
     }
 
-    fn check_room(&self, bytes: u64) -> Result<(), Error> {
+    fn check_room(&self, bytes: u64, files: u64) -> Result<(), Error> {
         let disk = rustix::fs::statvfs(&self.0.root)
             .map_err(|error| Error::internal(format!("cannot read the free space: {error}")))?;
         let reserve = self.0.reserve.of(disk.f_blocks.saturating_mul(disk.f_frsize));
         let room = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(reserve);
-        if bytes < room {
+        let padding = files.saturating_mul(disk.f_frsize.saturating_sub(BLOCK_BYTES));
+        let [bytes, room] = [bytes.saturating_add(padding), room].map(Bytes);
+        // A file system without a fixed number of inodes reports none.
+        let message = if disk.f_files > 0 && files > disk.f_favail {
+            format!(
+                "{files} files do not fit on that node, which has {} inodes free",
+                disk.f_favail
+            )
+        } else if bytes >= room {
+            format!("{bytes} do not fit on that node, which has {room} beyond its --disk-reserve")
+        } else {
             return Ok(());
-        }
-        let [bytes, room] = [bytes, room].map(Bytes);
-        let message =
-            format!("{bytes} do not fit on that node, which has {room} beyond its --disk-reserve");
+        };
         Err(Error::new(ErrorKind::FailedPrecondition, message))
     }
 
@@ -68,19 +84,26 @@ impl Volumes {
     }
 }
 
-/// The least room that a copy of a tree needs. Tasks may be changing it, so errors count as nothing.
-pub(super) fn bytes_below(root: PathBuf) -> u64 {
-    let (mut pending, mut bytes) = (vec![root], 0);
+/// The bytes and the inodes that a copy of a volume takes. Tasks may be changing it, so errors count as
+/// nothing.
+pub(super) fn size_of(data: PathBuf) -> [u64; 2] {
+    let (mut pending, mut linked) = (vec![data], BTreeSet::new());
+    let (mut bytes, mut files) = (OWN_FILES * BLOCK_BYTES, OWN_FILES);
     while let Some(directory) = pending.pop() {
         for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-            match entry.metadata() {
-                Ok(it) if it.is_dir() => pending.push(entry.path()),
-                Ok(it) => bytes += it.len().min(it.blocks() * 512) / it.nlink().max(1),
-                Err(_) => {}
+            let Ok(found) = entry.metadata() else { continue };
+            if found.is_dir() {
+                pending.push(entry.path());
+            } else if found.nlink() > 1 && !linked.insert(found.ino()) {
+                continue;
             }
+            // A copy keeps holes. A small file may have no block here, and need one there.
+            let stored = found.len().min((found.blocks() * 512).max(1));
+            bytes += stored.max(found.is_dir().into()).next_multiple_of(BLOCK_BYTES);
+            files += 1;
         }
     }
-    bytes
+    [bytes, files]
 }
 
 /// Notes the files in `staged`, with which `volume` is about to be filled.
@@ -132,7 +155,9 @@ mod tests {
         fs::create_dir(data.join("d")).unwrap();
         fs::write(data.join("d/file"), [1; 300]).unwrap();
         fs::hard_link(data.join("d/file"), data.join("twin")).unwrap();
-        assert_eq!(bytes_below(data), 300);
+        assert_eq!(size_of(data.clone()), [5 * BLOCK_BYTES, 5]);
+        (0..10).for_each(|it| fs::write(data.join(it.to_string()), "1").unwrap());
+        assert_eq!(size_of(data), [15 * BLOCK_BYTES, 15], "each small file takes a block");
         let full = Volumes::open(root.path(), skep_runtime::DiskReserve::Bytes(Bytes(u64::MAX)));
         let (full, mut job) = (full.unwrap(), pb::VolumeCheckJob::default());
         for (node, bytes, fits) in

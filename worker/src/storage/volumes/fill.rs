@@ -158,7 +158,9 @@ mod tests {
         assert_eq!(fill(&volumes, "v", None), (true, 0), "emptied");
         let (receiver, mut stream) = (open(other.path()), Vec::<u8>::new());
         volumes.send_volume("v", &mut stream).unwrap();
-        receiver.receive_volume("v", &mut &stream[..]).unwrap();
+        let mut job = skep_wire::pb::VolumeJob::default();
+        "v".clone_into(&mut job.volume);
+        receiver.receive_volume(&job, &mut &stream[..]).unwrap();
         assert_eq!(fill(&receiver, "v", None), (true, 0), "moved");
         let (grant, mut empty) = (StorageGrant::default(), &[0_u8; 1024][..]);
         volumes.restore_files("r", &grant, &mut empty, &mut || Ok(())).unwrap();

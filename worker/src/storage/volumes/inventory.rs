@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use skep_api::{Id, Node, ReportedVolume, VolumeReport};
+use skep_api::{BackupPlan, Id, Node, ReportedVolume, VolumeReport};
 use tokio::sync::watch;
 
 use super::Volumes;
@@ -40,29 +40,34 @@ impl Inventory {
         self.volumes.0.changed.subscribe()
     }
 
-    /// The current report; `None` if the node never had a named volume.
-    pub(crate) async fn report(&self) -> Option<VolumeReport> {
+    /// The current report of all names.
+    pub(crate) async fn report(&self) -> VolumeReport {
         // The lock is held across disk operations, which must not block the agent's thread.
-        let volumes = loop {
-            if let Some(volumes) = self.volumes.try_list_named() {
-                break volumes;
+        let mut report = loop {
+            if let Some(report) = self.volumes.try_report() {
+                break report;
             }
             tokio::time::sleep(LOCK_RETRY).await;
         };
-        if volumes.is_empty()
-            && self.stored_ids.is_empty()
-            && !self.is_saved.load(Ordering::Relaxed)
-        {
-            return None;
-        }
         let former = self.stored_ids.iter().copied().filter(|id| *id != self.node);
-        let former: Vec<_> = former.take(VolumeReport::FORMER_IDS_MAX).collect();
-        if !self.is_saved.swap(true, Ordering::Relaxed)
+        report.former_ids = former.take(VolumeReport::FORMER_IDS_MAX).collect();
+        if !report.volumes.is_empty()
+            && !self.is_saved.swap(true, Ordering::Relaxed)
             && self.stored_ids.first() != Some(&self.node)
         {
-            self.save(&former).await;
+            self.save(&report.former_ids).await;
         }
-        Some(VolumeReport::new(volumes, former))
+        report
+    }
+
+    /// Follows the managers' acceptance of `report`.
+    pub(crate) async fn accepted(&self, report: VolumeReport) {
+        let volumes = self.volumes.clone();
+        if !report.removed.is_empty() {
+            // It does not panic.
+            let _ =
+                tokio::task::spawn_blocking(move || volumes.forget_removals(&report.removed)).await;
+        }
     }
 
     async fn save(&self, former: &[Id<Node>]) {
@@ -85,18 +90,21 @@ impl Volumes {
         self.0.root.join(NODES_FILE)
     }
 
-    fn try_list_named(&self) -> Option<Vec<ReportedVolume>> {
+    fn try_report(&self) -> Option<VolumeReport> {
         let state = self.0.state.try_lock()?;
         let named = state.volumes.iter().filter(|(_, metadata)| metadata.anonymous_of.is_none());
-        let volumes = named.take(VolumeReport::VOLUMES_MAX).map(|(name, metadata)| {
+        let volumes = named.map(|(name, metadata)| {
             let mut volume = ReportedVolume::new(name.clone(), metadata.created_secs);
             // The stack may come from a user's label, which can have any length.
             let stack = metadata.stack().filter(|stack| stack.len() <= super::NAME_BYTES_MAX);
             volume.stack = stack.map(str::to_owned);
             volume.tenant.clone_from(&metadata.tenant);
+            volume.moves = metadata.history.moves;
+            volume.opts_out = BackupPlan::is_wanted_by(&metadata.labels) == Some(false);
             volume
         });
-        Some(volumes.collect())
+        let removed = state.removed.iter().cloned().collect();
+        Some(VolumeReport { removed, ..VolumeReport::new(volumes.collect(), Vec::new()) })
     }
 }
 
@@ -114,16 +122,16 @@ mod tests {
         let [first, second] = [1, 2].map(Id::from_u128);
         let inventory = Inventory::new(volumes.clone(), first);
         volumes.open_anonymous(Id::from_u128(9), "/cache", None).unwrap();
-        assert_eq!(inventory.report().await, None);
+        assert_eq!(inventory.report().await, VolumeReport::default());
 
         let changes = inventory.changes();
         volumes.create("data", BTreeMap::new()).unwrap();
         assert!(changes.has_changed().unwrap());
-        let report = inventory.report().await.unwrap();
+        let report = inventory.report().await;
         assert_eq!((report.volumes[0].name.as_str(), report.volumes.len()), ("data", 1));
         assert!(report.former_ids.is_empty());
 
-        let rejoined = Inventory::new(volumes.clone(), second).report().await.unwrap();
+        let rejoined = Inventory::new(volumes.clone(), second).report().await;
         assert_eq!(rejoined.former_ids, [first]);
         let stored = std::fs::read_to_string(root.path().join(".nodes")).unwrap();
         assert_eq!(stored, "0000000000000000000000002\n0000000000000000000000001\n");

@@ -7,6 +7,7 @@
 //! | the receiver's volume of that name | result |
 //! |---|---|
 //! | is missing, empty or equal | the new one takes its place |
+//! | was left by a move, and has not changed since | the same |
 //! | has other files | the same, and it stays as `NAME.old-N` |
 //! | is in use | refused, and unchanged |
 
@@ -16,10 +17,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
+use serde::{Deserialize, Serialize};
 use skep_api::{Digest, Error, ErrorKind};
 use skep_runtime::FileTree;
+use skep_wire::pb;
 
 use super::checks::RELEASE_TIME_MAX;
+use super::presence::clear_name;
 use super::{
     DATA, MAKING, Metadata, VolumeError, Volumes, check_name, io_error, remove_all, write_metadata,
 };
@@ -29,6 +33,29 @@ const FRAME_BYTES_MAX: usize = 256 << 10;
 const METADATA_BYTES_MAX: u64 = 2 << 20;
 /// The part of a name that leaves room for `.old-N`.
 const STEM_BYTES_MAX: usize = 230;
+
+/// The moves whose contents a volume remembers. A copy from before these is kept as `NAME.old-N`.
+const DIGESTS_MAX: usize = 64;
+
+/// The moves that have brought a volume's data to this node.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct History {
+    pub(super) moves: u32,
+    /// The content at each of them, oldest first.
+    digests: Vec<Digest>,
+}
+
+impl History {
+    pub(super) fn is_empty(&self) -> bool {
+        self.moves == 0
+    }
+
+    fn add(&mut self, digest: Digest) {
+        self.moves = self.moves.saturating_add(1);
+        self.digests.push(digest);
+        self.digests.drain(..self.digests.len().saturating_sub(DIGESTS_MAX));
+    }
+}
 
 struct PartWriter<'a>(&'a mut dyn Write);
 
@@ -51,12 +78,20 @@ impl Volumes {
     }
 
     /// The caller lets only one volume of this name arrive at a time.
-    pub(super) fn receive_volume(&self, name: &str, stream: &mut dyn Read) -> Result<(), Error> {
+    pub(super) fn receive_volume(
+        &self,
+        job: &pb::VolumeJob,
+        stream: &mut dyn Read,
+    ) -> Result<(), Error> {
+        let name = job.volume.as_str();
         check_name(name)?;
+        if !self.is_present(name) {
+            self.0.state.lock().check_room_for(name)?;
+        }
         let staged = self.0.root.join(format!("{MAKING}+{name}"));
         let received = self
             .stage_verified(name, &staged, stream)
-            .and_then(|(metadata, digest)| self.install(name, &staged, metadata, digest));
+            .and_then(|(metadata, digest)| self.install(job, &staged, metadata, digest));
         // Without the sync, a power loss could bring a replaced volume back with part of its files.
         let synced = skep_durable::sync_parent(&staged).map_err(io_error("sync", name));
         if synced.is_ok()
@@ -74,10 +109,9 @@ impl Volumes {
         stream: &mut dyn Read,
     ) -> Result<(Metadata, Digest), Error> {
         let metadata = serde_json::from_reader(PartReader::new(stream).take(METADATA_BYTES_MAX));
-        let metadata = Metadata { anonymous_of: None, ..metadata.map_err(interrupted)? };
+        let mut metadata = Metadata { anonymous_of: None, ..metadata.map_err(interrupted)? };
         remove_all(staged)
             .and_then(|()| fs::create_dir(staged))
-            .and_then(|()| write_metadata(staged, &metadata))
             .map_err(io_error("create", name))?;
         let data = staged.join(DATA);
         self.stage(name, &data, &mut PartReader::new(stream))?;
@@ -91,19 +125,28 @@ impl Volumes {
             return Err(Error::new(ErrorKind::FailedPrecondition, message));
         }
         io::copy(stream, &mut io::sink()).map_err(interrupted)?;
+        metadata.history.add(digest);
+        write_metadata(staged, &metadata).map_err(io_error("create", name))?;
         Ok((metadata, digest))
     }
 
     fn install(
         &self,
-        name: &str,
+        job: &pb::VolumeJob,
         staged: &Path,
         metadata: Metadata,
         digest: Digest,
     ) -> Result<(), Error> {
+        let name = job.volume.as_str();
         let path = self.0.root.join(name);
+        // The second is the content with which the present copy arrived, in a move that then failed.
+        let arrived = self.0.state.lock().volumes.get(name).map(|it| it.history.digests.clone());
+        let superseded =
+            metadata.history.digests.iter().chain(arrived.iter().flatten().next_back());
+        let known = Vec::from_iter(superseded.filter(|_| job.supersedes).copied().chain([digest]));
+        let present = self.files(name).and_then(|it| it.content_digest());
         let is_redundant = fs::read_dir(path.join(DATA)).is_ok_and(|mut it| it.next().is_none())
-            || self.files(name).and_then(|it| it.content_digest()).is_ok_and(|it| it == digest);
+            || present.is_ok_and(|present| known.contains(&present));
         let mut state = self.lock_unused(name, RELEASE_TIME_MAX)?;
         if metadata.tenant.as_ref().is_some_and(|id| state.tenants.is_removed(id)) {
             return Err(Error::not_found(format!("the tenant of volume {name} was removed")));
@@ -112,7 +155,7 @@ impl Volumes {
             renameat_with(CWD, other, CWD, &path, RenameFlags::EXCHANGE).map_err(io::Error::from)
         };
         let installed = match state.volumes.get(name).cloned() {
-            None => fs::rename(staged, &path),
+            None => clear_name(&self.0.root, name).and_then(|()| fs::rename(staged, &path)),
             Some(_) if is_redundant => exchange(staged),
             Some(present) => {
                 let stem = &name[..name.len().min(STEM_BYTES_MAX)];
@@ -198,6 +241,40 @@ mod tests {
     use super::*;
     use crate::testing::NO_RESERVE;
 
+    fn job(supersedes: bool) -> pb::VolumeJob {
+        let mut job = pb::VolumeJob::default();
+        (job.volume, job.supersedes) = ("v".to_owned(), supersedes);
+        job
+    }
+
+    #[test]
+    fn a_volume_that_moves_back_replaces_only_the_unchanged_copy_that_it_left() {
+        let tokio = tokio::runtime::Runtime::new().unwrap();
+        let _context = tokio.enter();
+        let roots = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let nodes = [0, 1].map(|it| Volumes::open(roots[it].path(), NO_RESERVE).unwrap());
+        let write = |node: usize, text: &str| {
+            let data = nodes[node].create("v", Default::default()).unwrap().mountpoint;
+            fs::write(data.join("file"), text).unwrap();
+        };
+        let copy = |from: usize, supersedes| {
+            let mut stream = Vec::new();
+            nodes[from].send_volume("v", &mut stream).unwrap();
+            nodes[1 - from].receive_volume(&job(supersedes), &mut &stream[..]).unwrap();
+            nodes[1 - from].named().join(" ")
+        };
+        // The repeated move stands for one that failed after this volume had arrived.
+        for (round, from) in [0, 1, 0, 0, 1, 0].into_iter().enumerate() {
+            write(from, &round.to_string());
+            assert_eq!(copy(from, true), "v", "round {round}");
+        }
+        write(0, "a global service's write to the earlier copy");
+        write(1, "newer");
+        assert_eq!(copy(1, true), "v v.old-1");
+        write(0, "newest");
+        assert_eq!(copy(0, false), "v v.old-1", "the leader does not know that copy");
+    }
+
     #[test]
     fn a_volume_arrives_verified_or_not_at_all_and_displaced_files_are_kept() {
         let tokio = tokio::runtime::Runtime::new().unwrap();
@@ -228,13 +305,13 @@ mod tests {
             (&full, &stream[..], "does not fit"),
             (&busy, &stream[..], "in use"),
         ] {
-            let error = node.receive_volume("v", &mut stream).unwrap_err();
+            let error = node.receive_volume(&job(false), &mut stream).unwrap_err();
             assert!(error.message.contains(reason), "{error}");
             assert_eq!(fs::read_dir(roots[1].path()).unwrap().count(), 1);
             assert!(present.join("other").exists());
         }
         for _ in 0..2 {
-            target.receive_volume("v", &mut &stream[..]).unwrap();
+            target.receive_volume(&job(true), &mut &stream[..]).unwrap();
             assert_eq!(target.named(), ["v", "v.old-1"]);
         }
         assert!(fs::read(present.join("link")).unwrap() == fs::read(data.join("file")).unwrap());

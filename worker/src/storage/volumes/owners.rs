@@ -26,7 +26,7 @@ use skep_api::{
 use skep_runtime::Space;
 
 use super::{
-    Metadata, State, VolumeError, VolumeInfo, Volumes, anonymous_name, io_error, is_name, make,
+    Metadata, State, VolumeError, VolumeInfo, Volumes, anonymous_name, io_error, is_name,
     write_metadata,
 };
 
@@ -66,6 +66,7 @@ impl Volumes {
         dirs: &[DirGrant],
         grant: &StorageGrant,
     ) -> Result<(), Error> {
+        self.check_recorded(grant)?;
         for dir in dirs {
             match &dir.source {
                 DirSource::Volume(name) if is_name(name) => self.claim_one(name, None, grant)?,
@@ -119,9 +120,7 @@ impl Volumes {
                     state.check_count(tenant)?;
                 }
                 let volume = Metadata { stack, tenant, ..Metadata::new(BTreeMap::new(), task) };
-                make(&self.0.root, name, &volume).map_err(io_error("create", name))?;
-                self.note_change(&volume);
-                state.volumes.insert(name.to_owned(), volume);
+                self.add(&mut state, name, volume)?;
             }
             Some(old) if old.passes_to(name, stack.as_deref(), tenant.as_deref()) => {
                 let volume = Metadata { stack, tenant, ..old };
@@ -219,16 +218,16 @@ impl skep_store::Volumes for Volumes {
         self.send_volume(name, stream)
     }
 
-    fn receive(&self, name: &str, stream: &mut dyn Read) -> Result<(), Error> {
-        self.receive_volume(name, stream)
+    fn receive(&self, job: &skep_wire::pb::VolumeJob, stream: &mut dyn Read) -> Result<(), Error> {
+        self.receive_volume(job, stream)
     }
 
     fn check(&self, job: &skep_wire::pb::VolumeCheckJob) -> Result<(), Error> {
         self.confirm(job)
     }
 
-    fn size(&self, name: &str) -> u64 {
-        self.inspect(name).map_or(0, |volume| super::checks::bytes_below(volume.mountpoint))
+    fn size(&self, name: &str) -> [u64; 2] {
+        self.inspect(name).map_or([0; 2], |volume| super::checks::size_of(volume.mountpoint))
     }
 
     fn directory(&self, name: &str) -> Option<PathBuf> {

@@ -3,7 +3,7 @@
 //!
 //! | the volume | result |
 //! |---|---|
-//! | is missing or empty | gets the archive's files |
+//! | is missing or empty | gets the archive's files; tasks that wait for it pause meanwhile |
 //! | has files, and the grant says to replace them | the same; its tasks pause while the old files are saved, and for the rename |
 //! | has files otherwise | the archive is imported into them |
 //! | is used by a task that does not pause, or the disk has no room for the archive | refused, and unchanged |
@@ -70,7 +70,7 @@ impl Volumes {
         save: &mut dyn FnMut() -> Result<(), Error>,
     ) -> Result<(), Error> {
         check_name(name)?;
-        if !grant.replaces_files {
+        if self.is_present(name) && !grant.replaces_files {
             self.check_unused(name)?;
         }
         let listed = fs::read_dir(self.0.root.join(name).join(DATA));
@@ -135,11 +135,18 @@ impl Volumes {
         grant: &StorageGrant,
         save: &mut dyn FnMut() -> Result<(), Error>,
     ) -> Result<(), Error> {
-        self.claim_one(name, None, grant)?;
-        let pause = grant.replaces_files.then(|| Pause::begin(self, name));
+        // A task that waits for a missing volume must not start before the volume has its files.
+        let is_missing = self.inspect(name).is_err();
+        if !is_missing {
+            self.claim_one(name, None, grant)?;
+        }
+        let pause = (grant.replaces_files || is_missing).then(|| Pause::begin(self, name));
         let patience = if pause.is_some() { RELEASE_TIME_MAX } else { Duration::ZERO };
         // The upload must not hold the lock of all volumes.
         drop(self.lock_unused(name, patience)?);
+        if is_missing {
+            self.claim_one(name, None, grant)?;
+        }
         save()?;
         let mut state = self.lock_unused(name, patience)?;
         let data = self.0.root.join(name).join(DATA);

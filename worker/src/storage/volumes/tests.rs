@@ -58,7 +58,7 @@ async fn a_volume_in_use_is_not_removed() {
     volumes.release(task(1));
     volumes.remove("db").await.expect("removed");
     assert_eq!(volumes.list(), []);
-    assert_eq!(fs::read_dir(root.path()).expect("listed").count(), 0);
+    assert_eq!(names_in(root.path()), [".gone-db"]);
     let gone = volumes.remove("db").await.map_err(text);
     assert_eq!(gone, Err("get db: no such volume".to_owned()));
     assert!(matches!(volumes.inspect("db"), Err(VolumeError::NotFound(_))));
@@ -144,7 +144,11 @@ async fn a_volume_of_any_depth_is_removed() {
     drop(at);
     volumes.retain(&only(&[]));
     volumes.remove("deep").await.expect("removed");
-    assert_eq!(fs::read_dir(root.path()).expect("there").count(), 0);
+    assert_eq!(names_in(root.path()), [".gone-deep"]);
+}
+
+fn names_in(directory: &std::path::Path) -> Vec<std::ffi::OsString> {
+    fs::read_dir(directory).expect("listed").map(|it| it.expect("read").file_name()).collect()
 }
 
 #[test]

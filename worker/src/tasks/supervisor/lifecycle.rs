@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use skep_api::{Error, HealthGrant, Id, Task, Verdict};
 use skep_runtime::Plan;
-use skep_worker_core::{HealthState, Pressure, Run, shortened_grace};
+use skep_worker_core::{Cause, HealthState, Pressure, Run, shortened_grace};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -57,13 +57,22 @@ impl<E: Engine> Supervisor<E> {
             };
             return;
         }
+        let granted = plan::granted(task, &self.wanted);
+        if !granted.storage.recorded_volumes.is_empty()
+            && let Err(error) =
+                super::on_disk(|| self.parts.volumes.check_recorded(&granted.storage))
+        {
+            let (why, at) = (error.to_task_error(&self.parts.conditions), crate::clock::steady());
+            entry.seen.run = Run::Refused { why, cause: Cause::Missing, at };
+            return;
+        }
         let work = prepare(
             self.parts.engine.clone(),
             (self.parts.volumes.clone(), self.parts.binds.clone()),
             self.preparing.clone(),
             task.clone(),
             files,
-            plan::granted(task, &self.wanted),
+            granted,
         );
         let sender = self.sender.clone();
         let (engine, image) = (self.parts.engine.clone(), task.grant.image.clone());

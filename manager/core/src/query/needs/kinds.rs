@@ -1,17 +1,18 @@
 //! How each kind of resource is used: by a spec, by a task, and by dependents other than services.
 
 use skep_api::{
-    Compat, Error, Id, Mode, Node, PublishMode, RouteTls, STACK_LABEL, Secret, Service,
-    ServiceSpec, StoreSpec, Task, TaskState,
+    Compat, Error, Id, Node, PublishMode, RouteTls, STACK_LABEL, Secret, Service, ServiceSpec,
+    StoreSpec, Task, TaskState,
 };
 
 use super::{Cause, Dependent, Needs, Resource, digest_in};
 use crate::query::live::retention::{self, applied};
 use crate::query::mounts::{Mounts, may_be_equal, mounted_by};
 use crate::query::secrets::{named, version};
+use crate::query::volumes::{SlotState, slot_state};
 use crate::query::{moves, stores};
 use crate::state::stack_view::INGRESS_NETWORK;
-use crate::state::{BackupSettings, Change, Key, NodeVolumes, StackRestore, View, refused};
+use crate::state::{BackupSettings, Change, Key, StackRestore, View, Volume, is_global, refused};
 
 impl Needs<'_> {
     /// Whether `spec` uses the resource. `service` is `None` if only a revision still has it.
@@ -105,17 +106,21 @@ impl Needs<'_> {
         let view = self.view;
         // The services have left this copy, and their data is within reach elsewhere.
         if node.is_some_and(|it| view.is_copy_superseded(name, it)) {
-            let is_global = |it: &Service| matches!(it.spec.mode, Mode::Global | Mode::GlobalJob);
             self.dependents.retain(|it| {
                 it.blocks
                     || matches!(it.cause, Cause::Current(id) if view.service(id).is_some_and(is_global))
             });
         }
+        let current = node.and_then(|node| view.current_copy_of(name, node));
+        if let Some(current) = current.filter(|it| !view.is_within_reach(name, *it)) {
+            let reason = format!("its copy on {} is out of reach", moves::hostname(view, current));
+            self.add(("volume", name, ""), &reason, None);
+        }
         for moving in moves::active(view).filter(|it| it.volumes.contains(name)) {
             let refusal = view.check_volume_at_rest(name).err();
             self.add(("move", name, ""), &format!("it {}", moving.describe(view)), refusal);
         }
-        let held = node.and_then(|it| view.get::<NodeVolumes>(&it.to_string())?.volumes.get(name));
+        let held = node.and_then(|it| view.reported_volume(name, it));
         for (stack, _) in view.all::<StackRestore>() {
             let is_own = held.is_some_and(|it| it.stack.as_deref() == Some(stack))
                 || self.dependents.iter().any(|it| it.stack == stack);
@@ -124,6 +129,31 @@ impl Needs<'_> {
                 self.add_restore(stack, is_own);
             }
         }
+    }
+
+    /// The service that would start without data if the copy of a volume were removed.
+    pub(super) fn bereaved(&self) -> Option<&Service> {
+        let Resource::Volume { name, node: Some(node) } = self.resource else { return None };
+        let view = self.view;
+        let state = |it: &Volume| it.slots.keys().map(|key| slot_state(view, key)).max();
+        let is_elsewhere = |it: &Volume| {
+            it.node != node
+                && state(it) > Some(SlotState::Leftover)
+                && view.is_within_reach(name, it.node)
+        };
+        let is_spare = match view.volume(name, node).and_then(|it| state(&it)) {
+            Some(SlotState::Busy | SlotState::Resting) => false,
+            Some(SlotState::Leftover) => true,
+            Some(SlotState::Gone) | None => {
+                view.set_aside_from(name, node).is_some()
+                    || view.volumes_named(name).iter().any(|it| is_elsewhere(it))
+            }
+        };
+        let mut services = self.dependents.iter().filter_map(|it| match it.cause {
+            Cause::Current(id) => view.service(id),
+            _ => None,
+        });
+        services.find(|it| !is_spare || is_global(it)).filter(|_| view.compat() == Compat::Skep)
     }
 
     fn add_restore(&mut self, stack: &str, blocks: bool) {

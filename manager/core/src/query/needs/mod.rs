@@ -6,13 +6,14 @@
 //! | a service's current version | blocks while a task runs on that node, or if it is a standalone task there | blocks |
 //! | an earlier [live version](super::live), such as a pinned one | blocks | blocks |
 //! | the target of a rollback: a previous version, a revision or a save | spares | spares |
+//! | the current copy of a volume, while it is out of reach | spares the earlier ones | |
 //! | a move | blocks, once it has a destination | |
 //! | an unfinished restore of the stack | blocks | blocks a store or an image |
 //! | a route, an upstream or loan, the web UI, the backups | | blocks a secret |
 //! | the tenants, with which it is shared | | spares an image |
 //!
 //! Every dependent spares the resource from a prune. One that *blocks* also refuses its removal by
-//! name. With `--compat swarm`, only blocking ones count for secrets, configs and networks.
+//! name, and a service's only data goes only by force. With `--compat swarm`, only blocking ones count for secrets, configs and networks.
 
 mod kinds;
 mod providers;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use skep_api::{Error, ErrorCode, Result, Service};
 
-use super::{Cause, Needs, Resource};
+use super::{Cause, Needs, Resource, state_of};
 use crate::query::live::earlier_version_hint;
 use crate::state::stack_view::INGRESS_NETWORK;
 use crate::state::{View, refused};
@@ -15,7 +15,20 @@ use crate::state::{View, refused};
 #[non_exhaustive]
 pub enum Removal {
     Named,
+    /// By its name, and although it is the only data of a service.
+    Forced,
     Prune,
+}
+
+impl Removal {
+    /// That of a request with these flags. No prune is forced.
+    pub fn of(is_prune: bool, is_forced: bool) -> Self {
+        match (is_prune, is_forced) {
+            (true, _) => Self::Prune,
+            (false, true) => Self::Forced,
+            (false, false) => Self::Named,
+        }
+    }
 }
 
 impl View {
@@ -31,11 +44,23 @@ impl Needs<'_> {
         #[cfg(feature = "planted-bugs")]
         let removal =
             match crate::planted::is_planted(crate::planted::Bug::PruneForgetsRestingServices) {
-                true => Removal::Named,
+                true => Removal::Forced,
                 false => removal,
             };
         let first = self.dependents.first().filter(|it| it.blocks || removal == Removal::Prune);
-        let Some(first) = first else { return Ok(()) };
+        let Some(first) = first else {
+            let Some(service) = self.bereaved().filter(|_| removal == Removal::Named) else {
+                return Ok(());
+            };
+            let (name, state) = (&service.spec.name, state_of(self.view, service));
+            return Err(refused(format!(
+                "{} has the data of service {name} ({state})",
+                self.resource
+            ))
+            .hint(
+                "to delete that data, run `skep volume rm --force`, or remove the service first",
+            ));
+        };
         let refusal = match &first.cause {
             Cause::Current(id) | Cause::Earlier(id) if first.blocks => {
                 self.view.service(*id).and_then(|service| self.refusal_by(service))

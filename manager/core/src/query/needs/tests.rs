@@ -45,7 +45,7 @@ fn volume<'a>(view: &View, name: &'a str) -> Resource<'a> {
 /// Each dependent's kind and reason, with `!` if it blocks. The checks must agree.
 fn shown(needs: &Needs<'_>) -> String {
     let all = &needs.dependents;
-    assert_eq!(needs.check(Removal::Named).is_err(), all.iter().any(|it| it.blocks));
+    assert_eq!(needs.check(Removal::Forced).is_err(), all.iter().any(|it| it.blocks));
     assert_eq!(needs.check(Removal::Prune).is_err(), !all.is_empty());
     let line =
         |it: &Dependent| format!("{}{} {}", it.kind, if it.blocks { "!" } else { "" }, it.reason);

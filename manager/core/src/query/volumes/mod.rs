@@ -10,6 +10,9 @@
 //!
 //! A copy that is the current one of any volume is never an earlier one. A global service's tasks
 //! use their nodes' copies, and are in no record.
+//!
+//! A copy that is gone from its disk without a removal is *missing*. It keeps its role, and no task
+//! creates it again until an operator abandons it.
 
 pub(crate) mod released;
 
@@ -22,7 +25,7 @@ use skep_api::{Id, Mode, Node, Service, Slot, Task, TaskState, Time, standalone}
 use crate::query::mounts::{Mounts, split_key};
 use crate::query::moves::hostname;
 use crate::query::tasks::is_restarted;
-use crate::state::{CopyCause, HeldVolume, NodeVolumes, StoreSurvey, View, Volume, copy_key};
+use crate::state::{CopyCause, EarlierCopy, HeldVolume, StoreSurvey, View, Volume, copy_key};
 
 /// The node with the current copies of a slot's volumes.
 pub(crate) struct Home {
@@ -32,6 +35,8 @@ pub(crate) struct Home {
     pub(crate) since_ns: u64,
     /// Whether the slot must start here, whatever its `volume_affinity`.
     pub(crate) is_binding: bool,
+    /// Whether an operator has allowed the slot to start elsewhere.
+    pub(crate) is_released: bool,
     /// The nodes with copies that the slot has run without, the most recent first.
     pub(crate) left: Vec<Id<Node>>,
 }
@@ -94,10 +99,44 @@ impl View {
     }
 
     pub(crate) fn holds_volume(&self, name: &str, node: Id<Node>) -> bool {
-        match self.get_by_id::<NodeVolumes>(node) {
-            Some(reported) => reported.volumes.contains_key(name),
-            None => self.volumes_on(node).contains_key(name),
+        self.held_volume(name, node).is_some()
+    }
+
+    /// One of [`Self::volumes_on`].
+    pub fn held_volume(&self, name: &str, node: Id<Node>) -> Option<HeldVolume> {
+        match self.volume_pages(node).next() {
+            Some(_) => self.reported_volume(name, node).cloned(),
+            None => released::unreported(self, node).remove(name),
         }
+    }
+
+    /// Whether the copy on `node` was there at the last report, and that node is within reach.
+    pub(crate) fn is_within_reach(&self, name: &str, node: Id<Node>) -> bool {
+        !self.is_lost(node) && self.holds_volume(name, node)
+    }
+
+    /// Whether `node` has or had an earlier copy, which may be missing.
+    pub(crate) fn is_earlier_copy(&self, name: &str, node: Id<Node>) -> bool {
+        let is_earlier = |it: &EarlierCopy| it.cause.is_earlier() && !it.is_removed;
+        self.volumes_named(name).iter().any(|it| it.copy_on(node).is_some_and(is_earlier))
+            && self.volume(name, node).is_none()
+    }
+
+    /// The node whose copy must exist before a prune may take the earlier one on `node`.
+    pub fn current_copy_of(&self, name: &str, node: Id<Node>) -> Option<Id<Node>> {
+        self.earlier_copy(name, node).filter(|it| !it.0.is_removed).map(|it| it.0.node)
+    }
+
+    /// The node of a copy that may be newer than the current one, which a restored state has named.
+    pub(crate) fn rival_of(&self, volume: &Volume) -> Option<Id<Node>> {
+        let reported = |node| self.reported_volume(&volume.name, node);
+        let is_older = |node| {
+            reported(node).zip(reported(volume.node)).is_some_and(|(rival, current)| {
+                rival.created_secs == current.created_secs && rival.moves < current.moves
+            })
+        };
+        let rivals = volume.earlier.iter().filter(|it| it.is_rival && it.is_missed());
+        rivals.map(|it| it.node).find(|node| self.node(*node).is_some() && !is_older(*node))
     }
 
     /// Whether a prune may take this copy although services mount its name: it was moved, and all
@@ -109,8 +148,7 @@ impl View {
             StoreSurvey::restored_at_ns(self).is_none_or(|at| volume.bound_ns > Some(at));
         is_known
             && !volume.is_removed
-            && !self.is_lost(volume.node)
-            && self.holds_volume(name, volume.node)
+            && self.is_within_reach(name, volume.node)
             && !self.is_created_apart(name, [node, volume.node])
             && volume.last_left().is_none()
     }
@@ -118,17 +156,15 @@ impl View {
     /// Whether two nodes report volumes of which neither is a copy of the other, as after one has
     /// lost its disk and a task has created the volume again. A move keeps the time of creation.
     fn is_created_apart(&self, name: &str, nodes: [Id<Node>; 2]) -> bool {
-        let created = |node: Id<Node>| {
-            Some(self.get_by_id::<NodeVolumes>(node)?.volumes.get(name)?.created_secs)
-        };
+        let created = |node: Id<Node>| Some(self.reported_volume(name, node)?.created_secs);
         matches!(nodes.map(created), [Some(one), Some(other)] if one != other)
     }
 
     /// The named volumes that a node holds, by name. No other node has their data. For a node that
     /// sends no reports, these are the volumes that tasks are known to have used there.
     pub fn volumes_on(&self, node: Id<Node>) -> BTreeMap<String, HeldVolume> {
-        match self.get_by_id::<NodeVolumes>(node) {
-            Some(reported) => reported.volumes.clone(),
+        match self.volume_pages(node).next() {
+            Some(_) => self.volume_pages(node).flat_map(|it| it.volumes.clone()).collect(),
             None => released::unreported(self, node),
         }
     }
@@ -183,8 +219,7 @@ impl View {
                 }
             }
         }
-        for (node, held) in self.all::<NodeVolumes>() {
-            let Some(node) = node.parse().ok().filter(|it| is_wanted(*it)) else { continue };
+        for (node, held) in self.all_volume_pages().filter(|it| is_wanted(it.0)) {
             all.extend(held.volumes.keys().filter_map(|name| {
                 let status = format!("set aside from volume {}", self.set_aside_from(name, node)?);
                 Some(CopyStatus { volume: name.clone(), node, current: node, status })
@@ -206,6 +241,9 @@ impl View {
             _ if volume.is_removed => format!("{kind}; the volume was removed from {host}"),
             _ if self.node(volume.node).is_none() => {
                 format!("{kind}; the data was on {}, which is removed", volume.hostname)
+            }
+            _ if self.missing_volume(name, volume.node).is_some() => {
+                format!("{kind}; the volume is missing on {host}")
             }
             CopyCause::Left => format!("{kind}; the volume is on {host}"),
             CopyCause::Moved if self.is_created_apart(name, [node, volume.node]) => {
@@ -253,6 +291,28 @@ impl<'a> Mounts<'a> {
         self.may_open(volume.stack.as_deref(), volume.tenant.as_deref())
     }
 
+    /// Whether a task on `node` must find the volume `name`, instead of creating it.
+    pub(crate) fn expects(&self, name: &str, node: Id<Node>) -> bool {
+        let view = self.view;
+        let known = view.reported_volume(name, node).or_else(|| view.missing_volume(name, node));
+        let known =
+            known.filter(|_| self.slot.node().is_some() || !view.is_earlier_copy(name, node));
+        known.is_some_and(|it| self.may_open(it.stack.as_deref(), it.tenant.as_deref()))
+            || view.volume(name, node).is_some_and(|it| self.may_use(&it))
+    }
+
+    /// A volume of the slot that is not at its `home`.
+    pub(crate) fn scattered(&self, home: &Home) -> Option<Cow<'a, Volume>> {
+        self.volumes().into_iter().find(|it| !home.volumes.contains(&it.name))
+    }
+
+    /// A volume for which the slot waits because another copy may be newer, and that copy's node.
+    pub(crate) fn contested(&self) -> Option<(Cow<'a, Volume>, Id<Node>)> {
+        let view = self.view;
+        StoreSurvey::restored_at_ns(view).filter(|_| view.requires_volumes(self.spec))?;
+        self.volumes().into_iter().find_map(|it| view.rival_of(&it).map(|rival| (it, rival)))
+    }
+
     /// The node of the volumes that the slot has used last.
     pub(crate) fn home(&self) -> Option<Home> {
         let (view, key, volumes) = (self.view, self.key(), self.volumes());
@@ -266,6 +326,7 @@ impl<'a> Mounts<'a> {
             volumes: here().map(|it| it.name.clone()).collect(),
             since_ns: latest.since_ns(&key),
             is_binding: here().any(|it| it.binds(&key)),
+            is_released: here().any(|it| it.released.contains(&key)),
             left: left.map(|it| it.node).collect(),
         })
     }

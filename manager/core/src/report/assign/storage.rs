@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use skep_api::{Item, ServiceSpec, StorageGrant, Task, Tenant, Tombstones};
 
+use crate::query::mounts::Mounts;
 use crate::state::{ScopedImage, ScopedVolumes, View};
 use crate::write::admit::owns_image_name;
 use crate::write::scoped_images::is_incomplete;
@@ -21,6 +22,7 @@ pub(super) fn grant(view: &View, task: &Task, spec: &ServiceSpec) -> StorageGran
     let has_mounts = view.task_settings(task).is_some_and(|it| !it.mounts.is_empty());
     grant.stack = (!stack.is_empty() && has_mounts).then(owner);
     grant.tenant = tenant.map(Tenant::storage);
+    grant.recorded_volumes = recorded_volumes(view, task).unwrap_or_default();
     // The limits of a service also apply to a command that an administrator runs in it.
     let key = view.service_settings(service).command_of.unwrap_or(service.id).to_string();
     grant.has_scoped_volumes =
@@ -43,6 +45,12 @@ pub(super) fn grant(view: &View, task: &Task, spec: &ServiceSpec) -> StorageGran
         image_history(service).into_iter().skip_while(|image| Some(*image) != own).skip(1);
     grant.previous_images = earlier.take(PREVIOUS_IMAGES_MAX).map(|d| d.to_string()).collect();
     grant
+}
+
+fn recorded_volumes(view: &View, task: &Task) -> Option<Vec<String>> {
+    let (mounts, node) = (Mounts::of(view, task)?, view.node(task.node?)?);
+    let names = mounts.names_on(node.id, &node.description.hostname).into_iter();
+    Some(names.filter(|name| mounts.expects(name, node.id)).collect())
 }
 
 pub(super) fn tombstones(view: &View) -> Option<Item> {

@@ -15,15 +15,14 @@ use crate::query::node_labels::LabelReads;
 use crate::state::{View, host_ports};
 use crate::write::admit::open_port;
 use crate::write::backup::awaits_restore;
-use crate::write::decide::{Filter, affinity, is_forgotten, verdicts};
+use crate::write::decide::{Filter, is_forgotten, verdicts};
 use crate::write::volumes::warning::waits_for_volume;
 
 /// The most nodes listed, closest match first.
 const NODES_MAX: usize = 10;
 
 /// What to do about a task that waits for a node that is lost.
-const MOVE_HINT: &str = "to start it on another node without its data, set the service's label \
-                       `skep.volume_affinity=preferred`";
+const WAIT_HINT: &str = "`skep problems` lists your choices";
 
 /// A node and its first failed filter.
 type Verdict<'a> = (&'a Node, Option<Filter>);
@@ -56,7 +55,7 @@ impl<'a> VerdictCache<'a> {
                 let home = mounts.as_ref().and_then(Mounts::home);
                 let way_out = match mounts.as_ref().is_some_and(awaits_restore) {
                     true => Some("run `skep backup restore` again, or add `--abandon`".to_owned()),
-                    false => affinity::is_required(view, task).then(|| MOVE_HINT.to_owned()),
+                    false => Some(WAIT_HINT.to_owned()),
                 };
                 home.and_then(|home| line_of(home.node)).into_iter().chain(way_out).collect()
             }

@@ -59,7 +59,9 @@ pub(super) fn problems(view: &View, backups: &[BackupHealth], now: Time) -> Vec<
             backup.stack.as_str()
         } else {
             let owners = owners.get_or_insert_with(|| volume_stacks(view));
-            owners.get(&backup.volume).copied().unwrap_or_default()
+            let held = backup.node.and_then(|node| view.reported_volume(&backup.volume, node));
+            let own = held.and_then(|it| it.stack.as_deref());
+            owners.get(&backup.volume).copied().or(own).unwrap_or_default()
         };
         let cause = match backup.error.as_str() {
             "" => format!("the last backup is older than {}", format_duration(backup.age_limit)),
@@ -98,7 +100,7 @@ fn has_same_owner(view: &View, problem: &Problem) -> bool {
     })
 }
 
-/// The stack that has each volume backed up; empty if several do.
+/// The stack that lists each volume in `backup_volumes`; empty if several do.
 fn volume_stacks(view: &View) -> BTreeMap<String, &str> {
     let mut stacks = BTreeMap::new();
     for service in view.services() {

@@ -28,6 +28,7 @@ mod services;
 mod stores;
 #[cfg(test)]
 mod tests;
+mod volume_waits;
 mod volumes;
 mod watch;
 mod webhook;
@@ -77,7 +78,8 @@ impl Problem {
 
     /// The form in which a webhook's record holds it.
     fn stored(&self) -> Self {
-        Self { acknowledgement: None, fingerprint: String::new(), down_node: None, ..self.clone() }
+        let (cause, fingerprint) = (one_line(&self.cause, CAUSE_BYTES_MAX), String::new());
+        Self { cause, acknowledgement: None, fingerprint, down_node: None, ..self.clone() }
     }
 
     fn with_command(self, command: impl Into<String>) -> Self {

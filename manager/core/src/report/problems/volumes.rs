@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use skep_api::Time;
 use skep_api::levels::VOLUME_MOVES_LEVEL;
 
+use super::volume_waits as waits;
 use crate::query::mounts::split_key;
 use crate::query::moves::hostname;
 use crate::query::volumes::{SlotState, slot_of, slot_state};
@@ -20,7 +21,7 @@ use crate::write::volumes::moves::group::{User, is_mounted};
 use crate::write::volumes::moves::is_supported;
 
 const LEFT_BEHIND: &str = "volume-left-behind";
-const AMBIGUOUS: &str = "volume-ambiguous";
+pub(super) const AMBIGUOUS: &str = "volume-ambiguous";
 const MOVE_FAILING: &str = "volume-move-failing";
 
 pub(super) fn problems(view: &View, now: Time) -> Vec<Problem> {
@@ -29,12 +30,13 @@ pub(super) fn problems(view: &View, now: Time) -> Vec<Problem> {
     for volume in view.volumes() {
         let problems = volume.earlier.iter().filter_map(|copy| match copy.cause {
             CopyCause::Displaced => displaced(view, &volume, copy),
+            _ if waits::is_listed(view, &volume, copy.node) => None,
             _ => missed(view, &volume, copy),
         });
         copies.extend(problems.map(|problem| (problem.id.clone(), problem)));
     }
     let failing = view.all::<VolumeMove>().filter_map(|(_, it)| failing(view, it, now));
-    copies.into_values().chain(failing).collect()
+    copies.into_values().chain(failing).chain(waits::problems(view, now)).collect()
 }
 
 fn missed(view: &View, volume: &Volume, copy: &EarlierCopy) -> Option<Problem> {
@@ -111,7 +113,7 @@ fn failing(view: &View, moving: &VolumeMove, now: Time) -> Option<Problem> {
         None => format!("the volume {}; repeat or cancel the move", moving.describe(view)),
     };
     let volume = moving.volumes.first()?;
-    let stack = view.volumes_on(moving.from).remove(volume).and_then(|held| held.stack);
+    let stack = view.held_volume(volume, moving.from).and_then(|held| held.stack);
     let problem = Problem::new(MOVE_FAILING, &moving.key(), volume, &cause, now);
     let command = if is_stalled { "skep node ls" } else { "skep volume ls --all" };
     Some(Problem { stack: stack.unwrap_or_default(), ..problem }.with_command(command))

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use skep_api::{Id, Node, Record, Time};
+use skep_api::{Config, Id, Node, Record, Time};
 
-use crate::state::View;
+use crate::state::{Change, View};
 
 /// One volume, stored under the [key](copy_key) of its current copy. Replicas on different nodes have
 /// separate volumes of one name. A copy that no slot has used, and that has not moved, needs no record.
@@ -33,6 +33,9 @@ pub(crate) struct Volume {
     /// Whether the current copy was deleted. The record stays for its earlier copies and older tasks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_removed: bool,
+    /// The slots that an operator has allowed to start without it, until they have run.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) released: BTreeSet<String>,
     /// At most one for each node, the most recent first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) earlier: Vec<EarlierCopy>,
@@ -52,6 +55,9 @@ pub(crate) struct EarlierCopy {
     /// Whether it was deleted. The entry stays, to lead from its backups to the volume.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_removed: bool,
+    /// Whether it came or changed after the swarm's restored state was saved.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_rival: bool,
 }
 
 /// Why a copy is not the current one.
@@ -81,12 +87,13 @@ impl Record for Volume {
 impl Volume {
     /// A volume without a history, with the owner that its node has reported.
     pub(crate) fn new(view: &View, name: &str, node: Id<Node>) -> Self {
-        let held = view.get_by_id::<NodeVolumes>(node).and_then(|it| it.volumes.get(name));
+        let held = view.reported_volume(name, node);
         let HeldVolume { stack, tenant, .. } = held.cloned().unwrap_or_default();
         let hostname =
             view.node(node).map_or_else(|| node.short(), |it| it.description.hostname.clone());
-        let (name, (slots, bound_ns, is_removed, earlier)) = (name.to_owned(), Default::default());
-        Self { name, stack, tenant, node, hostname, slots, bound_ns, is_removed, earlier }
+        let (slots, bound_ns, is_removed, released, earlier) = Default::default();
+        let name = name.to_owned();
+        Self { name, stack, tenant, node, hostname, slots, bound_ns, is_removed, released, earlier }
     }
 
     pub(crate) fn key(&self) -> String {
@@ -159,7 +166,8 @@ impl Volume {
 
 impl EarlierCopy {
     pub(crate) fn new(node: Id<Node>, cause: CopyCause) -> Self {
-        Self { node, cause, slots: BTreeSet::new(), is_final: false, is_removed: false }
+        let (slots, is_final, is_removed, is_rival) = Default::default();
+        Self { node, cause, slots, is_final, is_removed, is_rival }
     }
 
     /// Whether it may have data that its slots lack, and no operator has decided about that.
@@ -204,14 +212,76 @@ impl Record for OrderlyStop {
     const KIND: &'static str = "orderly-stop";
 }
 
-/// The named volumes of a node, stored under its ID.
+/// One page of the named volumes of a node. The first is stored under its ID, and the others under
+/// `ID/1` and so on. A volume stays in its page.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct NodeVolumes {
-    /// The IDs that the node had before it left a swarm and joined again.
+    /// In the first page: the IDs that the node had before it left a swarm and joined again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) former_ids: Vec<Id<Node>>,
     pub(crate) volumes: BTreeMap<String, HeldVolume>,
+    /// The volumes that are gone from its disk, although no user has removed them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) missing: BTreeMap<String, HeldVolume>,
+    /// In the first page: the time of the last restore of the swarm after which the node has reported.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) restored_ns: Option<u64>,
+}
+
+impl NodeVolumes {
+    pub(crate) fn key(node: Id<Node>, page: usize) -> String {
+        if page == 0 { node.to_string() } else { format!("{node}/{page}") }
+    }
+
+    /// The node of a page's key.
+    pub(crate) fn node_of(key: &str) -> Option<Id<Node>> {
+        key.split('/').next()?.parse().ok()
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.volumes.contains_key(name) || self.missing.contains_key(name)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.volumes.len() + self.missing.len()
+    }
+}
+
+impl View {
+    /// The pages of a node; none if it has never had a volume.
+    pub(crate) fn volume_pages(&self, node: Id<Node>) -> impl Iterator<Item = &NodeVolumes> {
+        let first = self.get_by_id::<NodeVolumes>(node);
+        let others = (1..).map_while(move |page| self.get(&NodeVolumes::key(node, page)));
+        first.into_iter().chain(first.map(|_| others).into_iter().flatten())
+    }
+
+    /// The pages of all nodes.
+    pub(crate) fn all_volume_pages(&self) -> impl Iterator<Item = (Id<Node>, &NodeVolumes)> {
+        self.all::<NodeVolumes>().filter_map(|(key, it)| Some((NodeVolumes::node_of(key)?, it)))
+    }
+
+    /// The removals of the pages of a node.
+    pub(crate) fn remove_volume_pages(&self, node: Id<Node>) -> impl Iterator<Item = Change> {
+        (0..)
+            .map_while(move |page| self.remove_record::<NodeVolumes>(&NodeVolumes::key(node, page)))
+    }
+
+    /// A volume that was on its node's disk at the last report.
+    pub fn reported_volume(&self, name: &str, node: Id<Node>) -> Option<&HeldVolume> {
+        self.volume_pages(node).find_map(|page| page.volumes.get(name))
+    }
+
+    /// A volume that is gone from its node's disk, as it was last reported.
+    pub fn missing_volume(&self, name: &str, node: Id<Node>) -> Option<&HeldVolume> {
+        self.volume_pages(node).find_map(|page| page.missing.get(name))
+    }
+}
+
+/// The node whose copies of volumes `record` describes.
+pub(in crate::state) fn volume_holder(record: &Config) -> Option<Id<Node>> {
+    let of_volume = super::key_of::<Volume>(record).and_then(|key| key.rsplit_once('@'));
+    NodeVolumes::node_of(of_volume.map(|it| it.1).or(super::key_of::<NodeVolumes>(record))?)
 }
 
 impl Record for NodeVolumes {
@@ -231,12 +301,22 @@ pub struct HeldVolume {
     pub tenant: Option<String>,
     /// When it was created, in seconds since 1970 by its node's clock.
     pub created_secs: u64,
+    /// How often its data had moved between nodes when it arrived there.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub moves: u32,
+    /// Whether its label opts out of backups.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub opts_out: bool,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 impl HeldVolume {
     /// A volume of this stack and tenant, whose age is unknown.
     pub(crate) fn owned_by((stack, tenant): (Option<String>, Option<String>)) -> Self {
-        Self { stack, tenant, created_secs: 0 }
+        Self { stack, tenant, ..Self::default() }
     }
 }
 
@@ -263,6 +343,15 @@ pub struct VolumeMove {
     /// Whether the slots return only if they have written nothing. Needs feature level 10.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_return: bool,
+    /// Whether it has no destination only because other moves go first.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_queued: bool,
+    /// The size of its volumes at the last check.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) bytes: Option<u64>,
+    /// How often it has stopped its tasks in vain.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) failed_copies: u32,
 }
 
 impl VolumeMove {
@@ -272,7 +361,7 @@ impl VolumeMove {
         returning: BTreeSet<String>,
     ) -> Self {
         let (to, error, failed_on, retry_at, awaits_check, is_return) = Default::default();
-        let phase = Phase::Draining;
+        let (phase, (is_queued, bytes, failed_copies)) = (Phase::Draining, Default::default());
         Self {
             volumes,
             from,
@@ -284,6 +373,9 @@ impl VolumeMove {
             retry_at,
             awaits_check,
             is_return,
+            is_queued,
+            bytes,
+            failed_copies,
         }
     }
 }

@@ -6,7 +6,7 @@ use skep_api::capability::WORKER_ONLY;
 use skep_api::{Error, ErrorKind, Id, Node, NodeRole, NodeSpec, NodeState, Result};
 
 use super::{authority, check_sequence, name};
-use crate::state::{Change, Key, NodeVolumes, Object, View, check_heartbeat, not_found, refused};
+use crate::state::{Change, Key, Object, View, check_heartbeat, not_found, refused};
 
 /// Whether a node may be removed while it is up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -31,6 +31,7 @@ pub fn admit_update_node(
     let node = view.node(id).ok_or_else(|| not_found("node", &id.to_string()))?;
     check_sequence(version, &node.meta, node.status.spec_version)?;
     name::check_labels(&spec.labels)?;
+    skep_api::BackupPlan::check_label(&spec.labels)?;
     check_heartbeat(&node.spec, &spec)?;
     match (node.spec.role, spec.role) {
         (NodeRole::Manager, NodeRole::Worker) => check_demotion(view, node, reachable)?,
@@ -115,6 +116,6 @@ pub fn admit_remove_node(view: &View, id: Id<Node>, force: Force) -> Result<Vec<
     }
     let mut changes = vec![Change::Remove(Key::Node(id))];
     changes.extend(authority::remember_removed(view, id));
-    changes.extend(view.remove_record::<NodeVolumes>(&id.to_string()));
+    changes.extend(view.remove_volume_pages(id));
     Ok(changes)
 }

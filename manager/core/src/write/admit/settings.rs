@@ -20,7 +20,7 @@ pub fn admit_update_settings(
             Error::new(ErrorKind::FailedPrecondition, message).hint("upgrade every manager")
         );
     }
-    if settings.requires_volumes {
+    if settings.requires_volumes.is_some() {
         crate::query::capabilities::check_level(view, "volume-affinity", VOLUME_RECORDS_LEVEL)?;
     }
     crate::write::certificates::check_settings(view, &settings.acme)?;

@@ -145,6 +145,7 @@ fn check_mounts(component: &ComponentSpec) -> Result<()> {
         let (kind, source) = match &mount.kind {
             MountKind::Volume { source, labels } => {
                 name::check_labels(labels)?;
+                skep_api::BackupPlan::check_label(labels)?;
                 if let Some(size) = labels.get(VOLUME_SIZE_LABEL)
                     && let Err(error) = size.parse::<Bytes>()
                 {

@@ -1,93 +1,20 @@
-//! What a backup covers besides the stores: the state, images and chosen volumes.
+//! What a backup covers besides the stores: the state and images. [`super::volumes`] chooses the volumes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use skep_api::{
-    Digest, Id, Meta, Mode, Node, Record, RouteCertificate, Service, ServiceSpec, StoreRecord,
-    SwarmSettings, TaskState, Tenant, TenantDefaults, Time,
+    Digest, Meta, Node, Record, RouteCertificate, Service, ServiceSpec, StoreRecord, SwarmSettings,
+    TaskState, Tenant, TenantDefaults,
 };
 
 use crate::query::constraint::Constraint;
 use crate::query::live::live_versions;
 use crate::query::tenancy::allowed::policy_allows;
-use crate::query::updates::replaces_tasks;
-use crate::state::labels::{named_volumes, volumes_of};
 use crate::state::{
-    BackupSettings, HeldVolume, Invitation, LostNode, NodeVolumes, Rollout, SharedImages,
-    StackExpiry, TenantTemplate, View, Volume, VolumeHome,
+    BackupSettings, Invitation, LostNode, NodeVolumes, Rollout, SharedImages, StackExpiry,
+    TenantTemplate, View, Volume, VolumeHome,
 };
 use crate::write::tenant_data::{image_history, live_digests};
-
-/// A volume on one node that is backed up.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ChosenVolume {
-    /// Its name.
-    pub name: String,
-    /// The ID of the tenant that owns it.
-    pub tenant: Option<String>,
-    /// When a service that chooses it was last written, in the swarm's time.
-    pub since: Time,
-}
-
-/// The volumes that `node` backs up. A node says itself which volumes it holds, so only those
-/// count whose service runs there or could be placed there.
-pub fn chosen_volumes(view: &View, node: &Node) -> Vec<ChosenVolume> {
-    chosen_by(view, node, view.services())
-}
-
-/// Those of [`chosen_volumes`] that one of `services` chooses.
-pub(super) fn chosen_by<'a>(
-    view: &View,
-    node: &Node,
-    services: impl Iterator<Item = &'a Service>,
-) -> Vec<ChosenVolume> {
-    if view.volumes_on(node.id).is_empty() && view.all::<Volume>().next().is_none() {
-        return Vec::new();
-    }
-    let running = BTreeSet::from_iter(view.tasks_on(node.id).map(|task| task.service));
-    let mut chosen = BTreeMap::new();
-    for service in services {
-        let is_global = matches!(service.spec.mode, Mode::Global | Mode::GlobalJob);
-        for name in live_choice(view, service) {
-            let Some(volume) = held_volume(view, &name, node.id) else { continue };
-            let exists = |id: &String| view.tenants().any(|tenant| tenant.id == *id);
-            if volume.tenant.as_ref().is_none_or(exists)
-                && (is_global || view.volume_moved_to(&name, node.id).is_none())
-                && (running.contains(&service.id) || may_run_on(view, service, node))
-            {
-                let (tenant, since) = (volume.tenant.clone(), service.meta.updated_at);
-                chosen.insert(name.clone(), ChosenVolume { name, tenant, since });
-            }
-        }
-    }
-    chosen.into_values().collect()
-}
-
-/// A volume on `node`, even if a move has brought it since the node's last report.
-pub(super) fn held_volume(view: &View, name: &str, node: Id<Node>) -> Option<HeldVolume> {
-    let reported = match view.get_by_id::<NodeVolumes>(node) {
-        Some(reported) => reported.volumes.get(name).cloned(),
-        None => view.volumes_on(node).remove(name),
-    };
-    let moved = || view.volume(name, node).filter(|it| it.predecessors().next().is_some());
-    reported.or_else(|| moved().map(|it| it.held()))
-}
-
-/// The volumes that any live version of a service chooses.
-fn live_choice(view: &View, service: &Service) -> BTreeSet<String> {
-    let current = view.service_settings(service);
-    let is_current = |name: String| current.backup_volumes.contains(&name);
-    // Finding the live versions reads every task, and this runs for every node.
-    let known = view.specs_of(service.id).chain(&service.previous);
-    if known.flat_map(|spec| volumes_of(spec)).all(is_current) {
-        return current.backup_volumes.iter().cloned().collect();
-    }
-    // An edit of the option alone replaces no task, and applies at once.
-    let live = live_versions(view, service).into_iter().map(|version| version.spec);
-    let earlier = live.filter(|spec| replaces_tasks(spec, &service.spec));
-    earlier.chain([&service.spec]).flat_map(|spec| volumes_of(spec)).collect()
-}
 
 /// The images that are loaded, that tasks run, or that a service could roll back to. Each has the
 /// ID of the tenant that alone needs it, if any.
@@ -158,11 +85,6 @@ pub(super) fn job_endings(view: &View, is_scheduled: bool) -> Vec<u64> {
         endings.extend(ended.map(|task| task.status.at.as_nanos()));
     }
     endings
-}
-
-/// The volumes that any live version of a service mounts.
-pub(super) fn live_volumes<'a>(view: &'a View, service: &'a Service) -> BTreeSet<&'a str> {
-    live_versions(view, service).into_iter().flat_map(|it| named_volumes(it.spec)).collect()
 }
 
 /// Whether the constraints of a live version and the tenant's policy allow `node`.

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 use skep_api::{ClusterSpec, Digest, Id, SecretBytes, Time};
 
-use crate::state::{Change, Invitation, Key, NamedToken, NodeVolumes, Object, View};
+use crate::state::{Change, Invitation, Key, NamedToken, Object, View};
 use crate::write::enrolment::remove_token;
 
 /// Identifies everything that gives access to the swarm. Backups store the result.
@@ -61,7 +61,7 @@ pub fn revoke_again(
     let mut authority = before.clone();
     for node in view.nodes().filter(|node| node.seat.is_none() && is_revoked(of_id(node.id))) {
         changes.push(Change::Remove(Key::Node(node.id)));
-        changes.extend(view.remove_record::<NodeVolumes>(&node.id.to_string()));
+        changes.extend(view.remove_volume_pages(node.id));
         authority.removed.insert(node.id, refused_until(view));
     }
     if is_revoked(Digest::of(before.worker_secret.expose())) {

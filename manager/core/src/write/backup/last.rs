@@ -3,8 +3,8 @@
 //!
 //! | the volume | its last backup |
 //! |---|---|
-//! | has moved, or it, its node or its tenant is gone | is given up |
-//! | is chosen by a service that is not scaled to 0 | waits |
+//! | has moved or opted out, or it, its node or its tenant is gone | is given up |
+//! | is mounted by a service that is not scaled to 0 | waits |
 //! | is mounted by a task that is ending | waits |
 //! | otherwise | is due |
 //!
@@ -12,9 +12,10 @@
 
 use skep_api::{Id, Mode, Node, Service, Task, TaskState};
 
-use super::coverage::chosen_by;
+use super::volumes::{Choice, ChosenVolume, chosen_volumes};
+use crate::query::mounts::source_of;
 use crate::state::View;
-use crate::state::labels::named_volumes;
+use crate::write::volumes::moves::group::User;
 
 /// A row of the module's table.
 #[doc(hidden)]
@@ -30,21 +31,28 @@ pub enum VolumeUse {
 /// The names of the volumes that `node` backs up for services that are not scaled to 0.
 #[doc(hidden)]
 pub fn volumes_in_use(view: &View, node: &Node) -> Vec<String> {
-    let services = view.services().filter(|service| !is_stopped(view, service));
-    chosen_by(view, node, services).into_iter().map(|volume| volume.name).collect()
+    let chosen = chosen_volumes(view, node).into_iter();
+    chosen.filter(|it| !it.is_missing && is_in_use(view, it)).map(|volume| volume.name).collect()
 }
 
 /// Applies the module's table.
 #[doc(hidden)]
 pub fn volume_use(view: &View, node: Id<Node>, name: &str) -> VolumeUse {
-    let has_owner = |tenant: &String| view.tenants().any(|it| it.id == *tenant);
-    let held = view.volumes_on(node).remove(name).filter(|it| it.tenant.iter().all(has_owner));
-    let Some(node) = held.and(view.node(node)) else { return VolumeUse::Gone };
-    if volumes_in_use(view, node).iter().any(|it| it == name) {
+    let Some(node) = view.node(node).filter(|_| view.holds_volume(name, node)) else {
+        return VolumeUse::Gone;
+    };
+    // The record answers for most volumes, without reading every service.
+    let names = [name.to_owned()].into();
+    let slots = view.volume(name, node.id).map(|it| it.slots.clone()).unwrap_or_default();
+    if slots.keys().filter_map(|key| User::of(view, key, &names)).any(|it| {
+        !is_stopped(view, it.service) && source_of(view, &it.service.spec, name).is_some()
+    }) {
         return VolumeUse::InUse;
     }
-    if view.volume_moved_to(name, node.id).is_some() {
-        return VolumeUse::Gone;
+    match Choice::new(view, node).of(name.to_owned()) {
+        Some(Ok(volume)) if is_in_use(view, &volume) => return VolumeUse::InUse,
+        Some(Ok(_)) => {}
+        Some(Err(_)) | None => return VolumeUse::Gone,
     }
     let is_ending = |task: &&Task| {
         !task.status.state.is_terminal()
@@ -52,10 +60,14 @@ pub fn volume_use(view: &View, node: Id<Node>, name: &str) -> VolumeUse {
                 || view.service(task.service).is_none_or(|service| is_stopped(view, service)))
     };
     let mut specs = view.tasks_on(node.id).filter(is_ending).filter_map(|task| view.spec_of(task));
-    match specs.any(|spec| named_volumes(spec).any(|it| it == name)) {
+    match specs.any(|spec| source_of(view, spec, name).is_some()) {
         true => VolumeUse::Stopping,
         false => VolumeUse::Stopped,
     }
+}
+
+fn is_in_use(view: &View, volume: &ChosenVolume) -> bool {
+    volume.users.iter().filter_map(|id| view.service(*id)).any(|it| !is_stopped(view, it))
 }
 
 fn is_stopped(view: &View, service: &Service) -> bool {

@@ -13,8 +13,9 @@ mod settings;
 #[cfg(test)]
 mod tests;
 mod unreported;
+mod volumes;
 
-pub use self::coverage::{ChosenVolume, chosen_volumes, images, state_inputs};
+pub use self::coverage::{images, state_inputs};
 pub use self::credentials::{credentials, revoke_again};
 #[doc(hidden)]
 pub use self::last::{VolumeUse, volume_use, volumes_in_use};
@@ -28,4 +29,5 @@ pub use self::rebuild::{
 pub use self::settings::{admit, fork, warnings};
 pub(crate) use self::settings::{follow_rotation, plan};
 pub use self::unreported::{Unreported, unreported};
+pub use self::volumes::{ChosenVolume, chosen_volumes, omitted_volumes};
 pub use crate::state::{BackupSettings, Rebuild};

@@ -27,13 +27,12 @@ use skep_api::{
 };
 
 pub(crate) use self::hold::Hold;
-use super::coverage::{chosen_volumes, held_volume, live_volumes, may_run_on};
+use super::coverage::may_run_on;
 use super::global_jobs;
+use super::volumes::{chosen_volumes, is_mounted_by};
 use crate::query::mounts::Mounts;
 use crate::query::tenancy::allowed::allows_node;
-use crate::state::{
-    Change, Key, LostNode, LostVolume, NodeVolumes, Object, Rebuild, View, is_global,
-};
+use crate::state::{Change, Key, LostNode, LostVolume, Object, Rebuild, View, is_global};
 use crate::write::stores::StoreName;
 use crate::write::volumes::edit::Edit;
 use crate::write::volumes::moves;
@@ -106,7 +105,7 @@ pub fn lose_nodes(view: &View, own: Id<Node>, keep_workers: bool) -> Vec<Change>
         changes.push(view.put_record(&node.id.to_string(), "", &LostNode::new(view, node)));
         changes.extend(moves::forget_copied(view, node.id));
         changes.push(Change::Remove(Key::Node(node.id)));
-        changes.extend(view.remove_record::<NodeVolumes>(&node.id.to_string()));
+        changes.extend(view.remove_volume_pages(node.id));
     }
     if let Some(mut authority) = view.authority().cloned() {
         let until = super::credentials::refused_until(view);
@@ -213,9 +212,8 @@ pub(super) fn is_holding(view: &View) -> bool {
 
 impl LostNode {
     fn new(view: &View, node: &Node) -> Self {
-        let volumes = chosen_volumes(view, node).into_iter().map(|volume| {
-            let stack = held_volume(view, &volume.name, node.id).and_then(|held| held.stack);
-            (volume.name, LostVolume { stack, tenant: volume.tenant, destination: None })
+        let volumes = chosen_volumes(view, node).into_iter().map(|it| {
+            (it.name, LostVolume { stack: it.stack, tenant: it.tenant, destination: None })
         });
         Self {
             hostname: node.description.hostname.clone(),
@@ -409,9 +407,8 @@ impl<'a> State<'a> {
             name.record(view).is_some() || name.services(view).any(|it| started.contains(&it.id))
         });
         let running = started.iter().filter_map(|service| view.service(*service));
-        let mounted = BTreeSet::from_iter(running.flat_map(|it| live_volumes(view, it)));
         let volume = lost.volumes.iter().find(|(name, volume)| {
-            (holds(view, node, name) || mounted.contains(name.as_str()))
+            (holds(view, node, name) || running.clone().any(|it| is_mounted_by(view, it, name)))
                 && volume.destination != Some(node.id)
         });
         let taken = match (store, volume) {
@@ -460,14 +457,13 @@ impl<'a> State<'a> {
         }
     }
 
-    /// Whether a task that mounts the volume could move to `node`.
+    /// Whether a task that mounts the volume could move to `node`, or no service mounts it.
     fn suits(&self, volume: &str, node: &Node) -> bool {
+        let view = self.view;
+        let mut users = view.services().filter(|it| is_mounted_by(view, it, volume)).peekable();
         is_active(node)
-            && self.view.services().any(|service| {
-                !is_global(service)
-                    && live_volumes(self.view, service).contains(volume)
-                    && may_run_on(self.view, service, node)
-            })
+            && (users.peek().is_none()
+                || users.any(|it| !is_global(it) && may_run_on(view, it, node)))
     }
 
     fn abandon(&mut self, name: &str) -> Result<()> {

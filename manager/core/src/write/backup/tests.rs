@@ -223,32 +223,17 @@ fn data_that_a_task_may_have_created_is_unreported_until_it_has_a_record() {
 }
 
 #[test]
-fn a_node_backs_up_only_chosen_volumes_that_it_could_be_using() {
+fn a_node_backs_up_no_volume_of_a_service_that_could_not_run_there() {
     let mut swarm = swarm("node n1\nnode n2\nnode n3");
     let unmounted = with_volume(&mut swarm, &["db"], "data", "other");
     assert!(admit(&swarm.view(), &unmounted).unwrap_err().message.contains("no volume `other`"));
     let changes = with_volume(&mut swarm, &["db", "constraint=node.hostname!=n2"], "data", "data");
     assert!(admit(&cluster("node n1").view(), &changes).unwrap_err().message.contains("level 6"));
     swarm.apply(changes);
-    for (host, held, count) in [("n1", "data", 1), ("n2", "data", 0), ("n3", "other", 0)] {
+    for (host, held, count) in [("n1", "data", 1), ("n2", "data", 0), ("n3", "other", 1)] {
         hold_volume(&mut swarm, host, held);
         let view = swarm.view();
         assert_eq!(chosen_volumes(&view, view.find_node(host).unwrap()).len(), count, "{host}");
-    }
-}
-
-#[test]
-fn a_volume_is_backed_up_while_a_live_version_chooses_it() {
-    let mut swarm = swarm("node n1");
-    let changes = with_volume(&mut swarm, &["db"], "data", "data");
-    swarm.apply(changes);
-    hold_volume(&mut swarm, "n1", "data");
-    for (script, count) in
-        [("run\nupdate db force=1 label=skep.backup_volumes:", 1), ("run\nwait 60\nrun", 0)]
-    {
-        swarm.run(script);
-        let view = swarm.view();
-        assert_eq!(chosen_volumes(&view, view.find_node("n1").unwrap()).len(), count, "{script}");
     }
 }
 
@@ -452,9 +437,10 @@ fn abandoned_data_ends_a_rebuild() {
 /// Rebuilds, on the new node `x`, a swarm whose task had moved from `a` to `b`.
 fn rebuild_after_a_move(affinity: &str, chosen: &str) -> Cluster {
     let mut swarm = swarm("node a");
-    let changes = with_volume(&mut swarm, &["db"], "data", "data");
+    let changes =
+        with_volume(&mut swarm, &["db", "label=skep.volume_affinity:preferred"], "data", "data");
     swarm.apply(changes);
-    swarm.run("run\nwait 1\nnode b\nnode a drain\nrun\nwait 10\nrun");
+    swarm.run("run\nwait 1\nnode b label.skep.backup=false\nnode a label.skep.backup=false\nnode a drain\nrun\nwait 10\nrun");
     swarm.run(&format!(
         "update db label=skep.volume_affinity:{affinity} label=skep.backup_volumes:{chosen}\nrun"
     ));

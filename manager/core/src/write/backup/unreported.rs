@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use skep_api::levels::INVENTORY_LEVEL;
 use skep_api::{Node, NodeState};
 
-use crate::state::View;
+use super::volumes::Choice;
+use crate::query::mounts::Mounts;
+use crate::state::{HeldVolume, View};
 use crate::write::stores::StoreName;
 
 /// The data that belongs in a backup, that a node's tasks may have created, and that has no record.
@@ -32,19 +34,25 @@ pub fn unreported(view: &View, node: &Node) -> Unreported {
     };
     let mut found = Unreported { obstacle, ..Unreported::default() };
     let standbys = crate::write::standby::tasks_on(view, node.id);
+    let mut choice = None;
     for task in view.tasks_on(node.id).chain(&standbys) {
         // Otherwise the history of a node that cannot respond would block every backup.
         if obstacle.is_some() && task.status.state.is_terminal() {
             continue;
         }
-        let Some(settings) = view.task_settings(task) else { continue };
-        found.volumes.extend(settings.backup_volumes.iter().cloned());
+        if let Some(mounts) = Mounts::of(view, task) {
+            let is_known = |name: &String| {
+                view.holds_volume(name, node.id) || view.missing_volume(name, node.id).is_some()
+            };
+            let mut names = mounts.names_on(node.id, &node.description.hostname);
+            names.retain(|name| !is_known(name));
+            let held = HeldVolume::owned_by(mounts.owner());
+            found.volumes.extend(names.into_iter().filter(|name| {
+                choice.get_or_insert_with(|| Choice::new(view, node)).includes(name, &held)
+            }));
+        }
         found.stores.extend(StoreName::per_node_of(view, task, node.id).map(|(name, _)| name));
     }
     found.stores.retain(|name| name.record(view).is_none());
-    if !found.volumes.is_empty() {
-        let held = view.volumes_on(node.id);
-        found.volumes.retain(|name| !held.contains_key(name));
-    }
     found
 }

@@ -3,8 +3,9 @@
 //! The data is on the slot's [home](Home). A slot without a usable home looks for
 //! [volumes of the same names](crate::write::volumes::copies). The first row that applies decides.
 //!
-//! | the node with the data | `preferred`, the default | `required` |
+//! | the node with the data | `preferred` | `required`, the default |
 //! |---|---|---|
+//! | is drained, and the volumes cannot leave yet | the task goes there | the same |
 //! | is to give the volumes to another node | the task waits | the same |
 //! | has a read-only disk | the task moves | the task goes there |
 //! | passes the filters | the task goes there | the same |
@@ -17,7 +18,8 @@
 //!
 //! A task that moves gets a [warning](crate::write::volumes::warning), and never an earlier copy. If an update
 //! could not take the data along, its automatic rollback returns to the earlier home. With `--compat=swarm`, only `required` has an effect. The first
-//! task after a [move of its volumes](crate::write::volumes::moves) is placed as under `required`.
+//! task after a [move of its volumes](crate::write::volumes::moves) is placed as under `required`. A slot that has never had
+//! a volume waits for one of the same name only if its service or the swarm states `required`.
 
 use std::collections::BTreeSet;
 
@@ -30,11 +32,12 @@ use super::candidate::Candidates;
 use super::filter::{Filter, Want};
 use super::rank;
 use crate::query::mounts::Mounts;
-use crate::query::moves::{awaited, hostname};
+use crate::query::moves::{awaited, hostname, refuge};
 use crate::query::volumes::Home;
 use crate::state::{Change, View, Volume};
 use crate::write::backup::awaits_restore;
-use crate::write::volumes::copies::Copies;
+use crate::write::volumes::copies::{Copies, Holder};
+use crate::write::volumes::home::unseen_runs;
 use crate::write::volumes::moves::is_supported;
 use crate::write::volumes::warning::{self, Location};
 use crate::write::volumes::{reboots, restored};
@@ -58,9 +61,23 @@ pub(super) struct Affinity<'a> {
     copies: Copies<'a>,
 }
 
-/// Whether the service of `task` has `skep.volume_affinity=required`, or gets it from the swarm.
-pub(crate) fn is_required(view: &View, task: &Task) -> bool {
-    view.service(task.service).is_some_and(|service| view.requires_volumes(&service.spec))
+/// Whether `task` starts only beside the data of its volumes.
+fn must_wait(view: &View, task: &Task) -> bool {
+    let Some((mounts, service)) = Mounts::of(view, task).zip(view.service(task.service)) else {
+        return false;
+    };
+    let is_required = view.requires_volumes(&service.spec);
+    if let Some(home) = mounts.home() {
+        return (is_required || (home.is_binding && view.node(home.node).is_some()))
+            && !home.is_released;
+    }
+    // A node may crash after it has reported a volume, and before it has reported the task.
+    let has_run = |name: &String| {
+        unseen_runs(view, task, name).into_iter().any(|node| view.holds_volume(name, node))
+    };
+    is_required
+        && (view.stated_affinity(&service.spec).is_some()
+            || mounts.portable_names().iter().any(has_run))
 }
 
 impl<'a> Affinity<'a> {
@@ -81,6 +98,9 @@ impl<'a> Affinity<'a> {
         if is_scattered && (awaited(self.view, task).is_some() || awaits_restore(&mounts)) {
             return None;
         }
+        if mounts.scattered(&home).is_some() && must_wait(self.view, task) {
+            return None;
+        }
         let mut nodes = self.home_nodes(task, &home);
         nodes.find_map(|node| self.accepting(candidates, want, task, node))
     }
@@ -93,10 +113,10 @@ impl<'a> Affinity<'a> {
         task: &Task,
     ) -> Pin {
         if let Some(reason) = awaited(self.view, task) {
-            return Pin::Wait(reason);
+            return self.refuge(candidates, want, task).map_or(Pin::Wait(reason), Pin::Node);
         }
         let Some(mounts) = self.mounts(task) else { return Pin::Free };
-        let (view, is_required) = (self.view, self.must_wait(task));
+        let (view, is_required) = (self.view, must_wait(self.view, task));
         let (home, outdated) = (mounts.home(), mounts.outdated_copies());
         let at_home = home.as_ref().map(|home| location(view, home));
         let passed_over = |node: Id<Node>| {
@@ -107,11 +127,17 @@ impl<'a> Affinity<'a> {
             Some(warning::earlier_copy(&volume.name, &hostname(view, node), is_reachable))
         };
         if let Some((home, location)) = home.as_ref().zip(at_home.as_ref()) {
-            let may_accept = |node| is_required || self.may_accept(candidates, want, task, node);
+            let may_accept = |node| {
+                is_required || (!home.is_released && self.may_accept(candidates, want, task, node))
+            };
             if awaits_restore(&mounts) {
                 return Pin::Wait(location.restoring());
             } else if let Some(reason) = passed_over(home.node) {
                 return Pin::Wait(reason);
+            } else if let Some(other) = mounts.scattered(home).filter(|_| is_required) {
+                let (volumes, hostname) = (&[other.name.clone()].into(), &other.hostname);
+                let node = view.node(other.node);
+                return Pin::Wait(Location { volumes, hostname, node }.waiting());
             } else if location.node.is_some_and(may_accept) {
                 return Pin::Wait(self.waiting(location, is_required));
             }
@@ -121,7 +147,10 @@ impl<'a> Affinity<'a> {
             let node = holder.node.id;
             !outdated.contains_key(&node)
                 && match is_required {
-                    true => home.as_ref().is_none_or(|it| !it.left.contains(&node)),
+                    true => home.as_ref().is_none_or(|it| may_succeed(view, it, holder)),
+                    false if home.as_ref().is_some_and(|it| it.is_released && it.node == node) => {
+                        false
+                    }
                     // A node that keeps rejecting the task may have created the volume for it.
                     false => !rank::keeps_failing(view, task, node, self.now),
                 }
@@ -145,6 +174,19 @@ impl<'a> Affinity<'a> {
             (None, Some(reason)) => Pin::Avoid(outdated.keys().copied().collect(), reason),
             (None, None) => Pin::Free,
         }
+    }
+
+    /// The position of the task's drained home, if it can run there until its volumes are copied.
+    fn refuge(
+        &self,
+        candidates: &mut Candidates<'_>,
+        want: &Want<'a>,
+        task: &Task,
+    ) -> Option<usize> {
+        let (view, mounts) = (self.view, Mounts::of(self.view, task)?);
+        let home = mounts.home().filter(|it| mounts.scattered(it).is_none())?;
+        let at = candidates.find(refuge(view, task, home.node)?)?;
+        want.failure_if_ready(candidates, at, want.predecessor(view, task)).is_none().then_some(at)
     }
 
     fn waiting(&self, location: &Location<'_>, is_required: bool) -> String {
@@ -199,16 +241,10 @@ impl<'a> Affinity<'a> {
         })
     }
 
-    fn must_wait(&self, task: &Task) -> bool {
-        let home = || Mounts::of(self.view, task)?.home();
-        is_required(self.view, task)
-            || home().is_some_and(|home| home.is_binding && self.view.node(home.node).is_some())
-    }
-
     /// The volumes of a task, if they restrict its placement.
     fn mounts(&self, task: &Task) -> Option<Mounts<'a>> {
         let mounts = Mounts::of(self.view, task)?;
-        (self.view.compat() == Compat::Skep || self.must_wait(task)).then_some(mounts)
+        (self.view.compat() == Compat::Skep || must_wait(self.view, task)).then_some(mounts)
     }
 
     /// The home's node, after the node that a failed update moved the slot away from.
@@ -243,7 +279,7 @@ impl<'a> Affinity<'a> {
             candidates.summary(at).node.conditions().contains(&NodeCondition::DiskReadOnly);
         let passes =
             want.first_failure(candidates, at, want.predecessor(self.view, task)).is_none();
-        (passes && (!is_read_only || self.must_wait(task))).then_some(at)
+        (passes && (!is_read_only || must_wait(self.view, task))).then_some(at)
     }
 
     /// Whether `node` refuses the task only for the moment.
@@ -268,6 +304,14 @@ impl<'a> Affinity<'a> {
                 want.first_failure(candidates, at, None) == Some(Filter::Resources)
             })
     }
+}
+
+/// Whether the copies of `holder` may stand for those of a `home` whose node is removed.
+fn may_succeed(view: &View, home: &Home, holder: &Holder<'_>) -> bool {
+    let node = holder.node.id;
+    !home.left.contains(&node)
+        && home.volumes.is_subset(&holder.volumes)
+        && !home.volumes.iter().any(|name| view.is_earlier_copy(name, node))
 }
 
 fn location<'a>(view: &'a View, home: &'a Home) -> Location<'a> {

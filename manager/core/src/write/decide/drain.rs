@@ -50,7 +50,8 @@ pub(super) fn begin(
 /// The slots with active tasks on drained nodes. They depend on other nodes and on the time, so
 /// every pass reconciles them.
 pub(super) fn slots(view: &View) -> Vec<SlotKey> {
-    remaining(view).map(|task| (task.service, task.slot)).collect()
+    let leaving = remaining(view).filter(|task| !crate::query::moves::keeps(view, task));
+    leaving.map(|task| (task.service, task.slot)).collect()
 }
 
 /// When the next task stops although its successor does not run.
@@ -73,10 +74,10 @@ fn drained_at(view: &View, task: &Task) -> Option<Time> {
     let service = view.service(task.service)?;
     let mut others = view.tasks_in(task.service, task.slot);
     let qualifies = view.compat() == Compat::Skep
-        && !crate::query::moves::keeps(view, task)
         && matches!(service.spec.mode, Mode::Replicated { .. })
         && service.update_order(service.spec.update.as_ref(), Compat::Skep)
             == UpdateOrder::StartFirst
+        && !crate::query::moves::keeps(view, task)
         && !others.any(|other| other.is_wanted() && age(other) < age(task));
     qualifies.then_some(node.meta.updated_at)
 }

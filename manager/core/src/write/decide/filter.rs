@@ -176,10 +176,21 @@ impl<'a> Want<'a> {
         index: usize,
         predecessor: Option<&Task>,
     ) -> Option<Filter> {
+        match is_ready(&candidates.summary(index).node) {
+            true => self.failure_if_ready(candidates, index, predecessor),
+            false => Some(Filter::Ready),
+        }
+    }
+
+    /// The same, whatever the node's state and availability.
+    pub(super) fn failure_if_ready(
+        &self,
+        candidates: &mut Candidates<'_>,
+        index: usize,
+        predecessor: Option<&Task>,
+    ) -> Option<Filter> {
         let node = candidates.summary(index).node.as_ref();
-        if !is_ready(node) {
-            Some(Filter::Ready)
-        } else if self.lacks_data(node) {
+        if self.lacks_data(node) {
             Some(Filter::Restore)
         } else if !self.is_allowed(node) {
             Some(Filter::Tenant)

@@ -34,7 +34,7 @@
 //! `Task.origin`, and the back-off from a task's `start_after`. The leader keeps in memory which
 //! tasks are busy and passes that to [`decide_with`], where it only orders a scale-down.
 
-pub(crate) mod affinity;
+mod affinity;
 pub(crate) mod autoscale;
 pub(crate) mod backlog;
 mod backoff;

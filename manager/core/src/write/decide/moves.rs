@@ -3,7 +3,7 @@
 //! | situation | change |
 //! |---|---|
 //! | a move is [called for](crate::write::volumes::moves::group) | it is recorded, without a destination; its tasks keep running |
-//! | ... and a node accepts its tasks, and has no other data of those names in use | that is the destination |
+//! | ... and a node accepts its tasks, and has no other data of those names in use | that is the destination, once it is the move's [turn](crate::write::volumes::moves::turns) |
 //! | ... and it is no longer called for before that | the move is withdrawn |
 //! | the destination is down, paused, drained or removed | the leader chooses again; a requested move fails |
 //! | a slot needs the destination's own volume before its check has ended | the leader chooses again |
@@ -12,7 +12,7 @@
 //! | the source is removed | the move is withdrawn |
 //! | the volumes are copied | the records switch |
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{Availability, Id, Node, Service, Task, Time};
 
@@ -28,7 +28,7 @@ use crate::state::{Change, Phase, View, Volume, VolumeMove};
 use crate::write::tenancy::tasks::evict;
 use crate::write::volumes;
 use crate::write::volumes::moves::group::{Occupant, User, planned};
-use crate::write::volumes::moves::{can_check, is_supported};
+use crate::write::volumes::moves::{can_check, is_supported, turns};
 
 /// A move that ends may call for another, which must hold its tasks before this pass places them.
 const ROUNDS_MAX: usize = 4;
@@ -79,17 +79,68 @@ impl Pass<'_> {
             for one in new {
                 self.step(|view, _, _| one.begin(view));
             }
-            let keys = Vec::from_iter(self.draft.view().all::<VolumeMove>().map(|it| it.1.key()));
-            for key in keys {
-                self.step(|view, now, _| {
-                    view.get(&key).map_or_else(Vec::new, |it| advance(view, it, now))
-                });
-            }
+            self.advance_moves(|it| it.to.is_some(), |view, it, _| advance(view, it));
+            let mut waves = Waves::new(&self.draft.view());
+            self.advance_moves(|it| it.to.is_none(), |view, it, now| waves.choose(view, it, now));
             if self.draft.moves() == before {
                 return;
             }
             self.step(|view, now, ids| evict(view, &stop::services(view), now, ids));
         }
+    }
+
+    fn advance_moves(
+        &mut self,
+        is_meant: impl Fn(&VolumeMove) -> bool,
+        mut decide: impl FnMut(&View, &VolumeMove, Time) -> Vec<Change>,
+    ) {
+        let view = self.draft.view();
+        let keys = view.all::<VolumeMove>().filter(|it| is_meant(it.1)).map(|it| it.0.to_owned());
+        let keys = Vec::from_iter(keys);
+        drop(view);
+        for key in keys {
+            self.step(|view, now, _| {
+                view.get(&key).map_or_else(Vec::new, |it| decide(view, it, now))
+            });
+        }
+    }
+}
+
+/// How many moves each source has begun in one round. A source whose last wave is under way has no room.
+struct Waves(BTreeMap<Id<Node>, usize>);
+
+impl Waves {
+    fn new(view: &View) -> Self {
+        Self(turns::busy_sources(view).map(|node| (node, turns::WAVE_MOVES_MAX)).collect())
+    }
+
+    /// Finds the destination of a move that the leader has begun.
+    fn choose(&mut self, view: &View, waiting: &VolumeMove, now: Time) -> Vec<Change> {
+        let Some(source) = view.node(waiting.from) else { return waiting.withdraw(view) };
+        if waiting.retry_at.is_some_and(|at| at <= now) {
+            let next = VolumeMove { failed_on: BTreeSet::new(), retry_at: None, ..waiting.clone() };
+            return vec![next.put(view)];
+        }
+        let begun = self.0.entry(source.id).or_default();
+        let is_full = *begun >= turns::WAVE_MOVES_MAX;
+        // A drain's queue is read once for each wave, and not in every pass.
+        if is_full && waiting.is_queued && source.spec.availability == Availability::Drain {
+            return Vec::new();
+        }
+        // Services and volumes may have come and gone while it waited.
+        let used = waiting.volumes.iter().filter(|name| view.volume(name, source.id).is_some());
+        let group = VolumeMove::of(view, used.cloned().collect(), source.id, BTreeSet::new());
+        if group.volumes != waiting.volumes || !waiting.is_needed(view) {
+            return waiting.withdraw(view);
+        }
+        let to = destination(view, waiting, &waiting.failed_on).ok();
+        let next = VolumeMove { to, is_queued: false, ..waiting.clone() };
+        if to.is_some() && !is_full && next.has_turn(turns::under_way(view)) {
+            *begun += 1;
+            return next.begin(view);
+        }
+        let next = if to.is_some() { next.queued() } else { next };
+        Vec::from_iter((next != *waiting).then(|| next.put(view)))
     }
 }
 
@@ -177,6 +228,9 @@ fn destination_beside(
     failed: &BTreeSet<Id<Node>>,
     rivals: &[&VolumeMove],
 ) -> Result<Id<Node>, String> {
+    if let Some(name) = moving.missing(view) {
+        return Err(format!("volume {name} is missing from its disk"));
+    }
     let others = view.nodes().filter(|node| is_ready(node) && node.id != moving.from);
     let mut nodes = Vec::from_iter(others.map(|node| {
         let occupants = moving.volumes.iter().map(|it| moving.occupant(view, it, node.id));
@@ -194,13 +248,13 @@ fn destination_beside(
             Occupant::Used => false,
         };
         let next = VolumeMove { to: Some(node), ..moving.clone() };
-        let mut others = rivals.iter().filter(|it| it.key() != moving.key());
+        let is_rival = |it: &&VolumeMove| it.conflicts_with(&next) && it.key() != moving.key();
         let reason = match obstacle(view, moving, node) {
             Some(reason) => format!("cannot run {reason}"),
             None if !is_supported(view, node) => "needs an upgrade".to_owned(),
             None if !gives_way => "has other data of that name".to_owned(),
             None if failed.contains(&node) => "has failed the last attempt".to_owned(),
-            None if others.any(|it| it.conflicts_with(&next)) => "is in another move".to_owned(),
+            None if rivals.iter().any(is_rival) => "is in another move".to_owned(),
             None => return Ok(node),
         };
         reasons.push(format!("{} {reason}", hostname(view, node)));
@@ -211,8 +265,8 @@ fn destination_beside(
 
 /// Why a move has no destination, and what the operator can do. `None` if it has one.
 pub(crate) fn impasse(view: &View, moving: &VolumeMove) -> Option<String> {
-    let reasons =
-        destination(view, moving, &moving.failed_on).err().filter(|_| moving.to.is_none())?;
+    let waiting = Some(moving).filter(|it| it.to.is_none() && !it.is_queued)?;
+    let reasons = destination(view, waiting, &waiting.failed_on).err()?;
     let (name, from) = (moving.volumes.first()?, hostname(view, moving.from));
     let undo = if moving.is_drained(view) { "end the drain" } else { "undo the change" };
     Some(format!(
@@ -223,7 +277,8 @@ pub(crate) fn impasse(view: &View, moving: &VolumeMove) -> Option<String> {
     ))
 }
 
-fn advance(view: &View, moving: &VolumeMove, now: Time) -> Vec<Change> {
+/// The next step of a move that has a destination.
+fn advance(view: &View, moving: &VolumeMove) -> Vec<Change> {
     let is_active = |node: &Node| node.spec.availability == Availability::Active;
     let is_unavailable = |node| view.is_lost(node) || !view.node(node).is_some_and(is_active);
     let is_taken =
@@ -235,11 +290,12 @@ fn advance(view: &View, moving: &VolumeMove, now: Time) -> Vec<Change> {
             Vec::from_iter(view.remove_record::<VolumeMove>(&moving.key()).filter(|_| is_gone))
         }
         _ if view.node(moving.from).is_none() => moving.withdraw(view),
-        (_, None) => choose(view, moving, now),
         _ if moving.is_return => {
             let mut others = active(view).filter(|it| it.to.is_some() && *it != moving);
             let is_void = is_unavailable(moving.from)
-                || moving.interim(view).iter().any(|it| view.is_lost(it.1))
+                || moving.interim(view).iter().any(|(name, node)| {
+                    view.is_lost(*node) || view.missing_volume(name, *node).is_some()
+                })
                 || moving.volumes.iter().any(|it| !view.holds_volume(it, moving.from))
                 || moving.is_interim_shared(view)
                 || others.any(|it| it.conflicts_with(moving));
@@ -256,20 +312,4 @@ fn advance(view: &View, moving: &VolumeMove, now: Time) -> Vec<Change> {
         }
         _ => Vec::new(),
     }
-}
-
-/// Finds the destination of a move that the leader has begun.
-fn choose(view: &View, waiting: &VolumeMove, now: Time) -> Vec<Change> {
-    // Services and volumes may have come and gone while it waited.
-    let used = waiting.volumes.iter().filter(|name| view.volume(name, waiting.from).is_some());
-    let group = VolumeMove::of(view, used.cloned().collect(), waiting.from, BTreeSet::new());
-    if group.volumes != waiting.volumes || !waiting.is_needed(view) {
-        return waiting.withdraw(view);
-    }
-    if waiting.retry_at.is_some_and(|at| at <= now) {
-        let next = VolumeMove { failed_on: BTreeSet::new(), retry_at: None, ..waiting.clone() };
-        return vec![next.put(view)];
-    }
-    let to = destination(view, waiting, &waiting.failed_on).ok();
-    to.map_or_else(Vec::new, |_| VolumeMove { to, ..waiting.clone() }.begin(view))
 }

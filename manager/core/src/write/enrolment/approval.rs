@@ -5,7 +5,7 @@ use skep_api::{Error, Id, Node, Result, Time, excerpt};
 
 use super::TokenState;
 use super::unfinished::has_connected;
-use crate::state::{Change, Join, JoinState, Key, NamedToken, NodeVolumes, Object, View, refused};
+use crate::state::{Change, Join, JoinState, Key, NamedToken, Object, View, refused};
 use crate::write::admit::authority::remember_removed;
 
 /// Approves a join that waits or was rejected. Its token may have expired since the request.
@@ -42,7 +42,7 @@ pub fn reject_join(view: &View, name: &str) -> Result<Vec<Change>> {
         changes.extend([Change::Update(Object::Node(node.clone())), Change::Remove(Key::Node(id))]);
     }
     changes.extend(view.remove_record::<Join>(&id.to_string()));
-    changes.extend(view.remove_record::<NodeVolumes>(&id.to_string()));
+    changes.extend(view.remove_volume_pages(id));
     changes.extend(remember_removed(view, id));
     Ok(changes)
 }

@@ -4,15 +4,17 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use skep_api::{
-    BLOBS_DIRECTORY, ExternalServer, Mount, MountKind, Service, ServiceSpec, StoreSpec, Task,
+    BLOBS_DIRECTORY, BackupPlan, ExternalServer, Mount, MountKind, Service, ServiceSpec, StoreSpec,
+    Task,
 };
 
-use crate::query::mounts::mounted_by;
+use crate::query::mounts::{mounted_by, source_of};
 use crate::query::nodes::suits;
 use crate::query::updates::replaces_tasks;
 use crate::state::labels::volumes_of;
 use crate::state::{BackupSettings, NodeFaults, Pin, View, name_some};
 use crate::write::admit::blobs;
+use crate::write::backup::chosen_volumes;
 
 /// The volumes and host paths that `next` no longer mounts at their targets. For a removed service,
 /// only the volumes count that no other service mounts.
@@ -92,13 +94,25 @@ pub(super) fn blobs(
     })
 }
 
-/// The volumes that no service chooses for backups any more.
-pub(super) fn backups(after: &View, stored: &Service) -> Vec<String> {
-    let mut lost = volumes_of(&stored.spec);
-    lost.retain(|name| {
-        BackupSettings::of(after).is_some()
-            && after.services().all(|it| !after.service_settings(it).backup_volumes.contains(name))
-    });
+/// The volumes of a service that opt out of backups from now on.
+pub(super) fn backups(before: &View, after: &View, stored: &Service) -> Vec<String> {
+    let opts_out = |mount: &Mount| matches!(&mount.kind, MountKind::Volume { labels, .. } if BackupPlan::is_wanted_by(labels) == Some(false));
+    // Comparing the backups reads every service for every node.
+    let inputs = |spec: &ServiceSpec| {
+        let mounts = spec.task.component.mounts.iter().filter(|it| opts_out(it)).cloned();
+        (Vec::from_iter(mounts), volumes_of(spec))
+    };
+    let next = after.service(stored.id).map(|it| inputs(&it.spec)).unwrap_or_default();
+    if next == inputs(&stored.spec) || BackupSettings::of(after).is_none() {
+        return Vec::new();
+    }
+    let mut lost = BTreeSet::new();
+    for node in after.nodes() {
+        let [old, new] = [before, after].map(|view| chosen_volumes(view, node));
+        let ended =
+            old.into_iter().map(|it| it.name).filter(|it| new.iter().all(|own| own.name != *it));
+        lost.extend(ended.filter(|name| source_of(before, &stored.spec, name).is_some()));
+    }
     lost.iter().map(|name| format!("ends the backups of volume {name}")).collect()
 }
 

@@ -127,7 +127,7 @@ fn of_service(
     }
     lost.extend(data::mounts(after, stored, next));
     lost.extend(data::blobs(stored, next, added));
-    lost.extend(data::backups(after, stored));
+    lost.extend(data::backups(view, after, stored));
     lost.extend(data::layers(
         view,
         stored,

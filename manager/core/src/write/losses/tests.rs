@@ -6,7 +6,8 @@ use crate::tests::{Cluster, cluster, service_spec};
 use crate::write::backup::restore::{RestoredData, plan_removals};
 use crate::{Content, FEATURE_LEVEL, Prune, ServiceWrite, admit_stack, admit_update_service};
 
-/// Each service is a name and its settings. The volume `blobs` becomes the default one for blobs.
+/// Each service is a name and its settings. The volume `blobs` becomes the default one for blobs, and
+/// `NAME-unsaved` is the volume `NAME`, opted out of backups.
 fn request(services: &[&str], prune: Prune) -> StackRequest {
     let spec = |text: &&str| {
         let words = Vec::from_iter(text.split(' '));
@@ -15,6 +16,15 @@ fn request(services: &[&str], prune: Prune) -> StackRequest {
             BLOBS_DIRECTORY.clone_into(&mut mount.target);
             if let MountKind::Volume { source: Some(source), .. } = &mut mount.kind {
                 *source = source.replace("blobs-own", &format!("{}-blobs", spec.name));
+            }
+        }
+        for mount in &mut spec.task.component.mounts {
+            let MountKind::Volume { source: Some(source), labels } = &mut mount.kind else {
+                continue;
+            };
+            if let Some(name) = source.strip_suffix("-unsaved") {
+                labels.insert(skep_api::BackupPlan::LABEL.to_owned(), "false".to_owned());
+                *source = name.to_owned();
             }
         }
         spec
@@ -56,7 +66,8 @@ fn a_deploy_lists_what_it_gives_up_and_an_ordinary_one_nothing() {
     let server = |at: &str| format!("web image=external.invalid/redis label=skep.external:{at}");
     for (before, after, expected) in [
         (saved, &*format!("{saved} image=web:2 env=A=1 replicas=2 volume=more"), ""),
-        (saved, "web volume=data", "ends the backups of volume data"),
+        (saved, "web volume=data", ""),
+        ("web volume=data", "web volume=data-unsaved", "ends the backups of volume data"),
         (saved, &saved.replace("web", "renamed"), ""),
         ("web volume=data", "web", "removes the mount of volume data at /data; its files stay"),
         ("web volume=data", "renamed", "leaves volume data unused; its files stay"),
@@ -91,7 +102,7 @@ fn a_rollback_and_a_restore_list_what_the_earlier_version_lacks() {
     let route = |keys: &str| format!(r#"web label=skep.routes:[{{"host":"a.test"{keys}}}]"#);
     let server = |at: &str| format!("web image=external.invalid/redis label=skep.external:{at}");
     for (earlier, present, expected) in [
-        ("web volume=data", "web volume=data label=skep.backup_volumes:data", "ends the backups"),
+        ("web volume=data-unsaved", "web volume=data", "ends the backups"),
         ("web", "web volume=data", "removes the mount of volume data"),
         ("web volume=blobs-own", "web volume=blobs-other", "those in volume blobs-other are not"),
         (&route(r#","tls":"off""#), &route(""), "turns off the `tls`"),

@@ -11,7 +11,7 @@ use skep_api::{Id, Node, Slot};
 
 use crate::query::mounts::{Mounts, has_volumes, split_key};
 use crate::query::stop::may_write;
-use crate::state::{HeldVolume, NodeVolumes, View};
+use crate::state::{HeldVolume, View};
 
 /// The copies of all volumes during one pass of the scheduler. The index is built on first use,
 /// because most tasks return to their home.
@@ -104,7 +104,7 @@ impl<'a> Copies<'a> {
     pub(super) fn abandoned(&mut self, mounts: &Mounts<'_>, name: &str) -> Vec<Id<Node>> {
         let view = self.view;
         let is_own = |node: &Id<Node>| {
-            let held = view.get_by_id::<NodeVolumes>(*node).and_then(|it| it.volumes.get(name));
+            let held = view.reported_volume(name, *node);
             held.is_some_and(|it| it.stack.is_some() && it.stack == mounts.owner().0)
         };
         let mut nodes = Vec::from_iter(self.unused(mounts, name).into_iter().filter(is_own));
@@ -132,9 +132,9 @@ impl<'a> Copies<'a> {
 impl Index {
     fn new(view: &View) -> Self {
         let mut index = Self::default();
-        for (node, held) in view.all::<NodeVolumes>() {
-            let Ok(node) = node.parse() else { continue };
-            for (name, volume) in &held.volumes {
+        for (node, page) in view.all_volume_pages() {
+            let missing = page.missing.iter().filter(|it| !view.is_earlier_copy(it.0, node));
+            for (name, volume) in page.volumes.iter().chain(missing) {
                 index.copy(name, node, volume);
             }
         }

@@ -85,20 +85,21 @@ impl<'a> Edit<'a> {
     /// Notes that `node` no longer has a volume `name`. No earlier copy takes its place.
     pub(crate) fn forget(&mut self, name: &str, node: Id<Node>) {
         let view = self.view;
-        // Its task may already have created the volume again.
+        // Its task creates the volume again, or already has.
         let is_in_use = |key: &String| {
             slot_of(view, key).filter(|_| view.node(node).is_some()).is_some_and(|(it, slot)| {
                 view.tasks_in(it.id, slot).any(|task| task.is_active() && task.node == Some(node))
             })
         };
         for volume in self.named(name) {
-            let is_current = volume.node == node && !volume.slots.keys().any(is_in_use);
+            let is_current = volume.node == node;
             for copy in &mut volume.earlier {
                 copy.is_removed |= copy.node == node;
                 copy.is_final |= is_current;
             }
-            if is_current {
-                (volume.is_removed, volume.bound_ns) = (true, Some(view.time().as_nanos()));
+            volume.is_removed |= is_current;
+            if is_current && !volume.slots.keys().any(is_in_use) {
+                volume.bound_ns = Some(view.time().as_nanos());
             }
         }
         self.named(name).retain(|it| !is_void(view, it));

@@ -20,7 +20,7 @@ use super::edit::{Edit, carry_missed, is_void};
 use crate::query::mounts::{Mounts, has_volumes};
 use crate::query::stop::may_write;
 use crate::query::volumes::{SlotState, has_sibling, is_running, last_run, ran_at, slot_state};
-use crate::state::{Change, CopyCause, NodeVolumes, StoreSurvey, View, Volume};
+use crate::state::{Change, CopyCause, StoreSurvey, View, Volume};
 
 /// The slots of removed services that a record keeps. Each `skep run` with a volume leaves one.
 /// Without its entry, a slot still finds the volume by name.
@@ -68,7 +68,11 @@ fn record_run(edit: &mut Edit<'_>, copies: &mut Copies<'_>, task: &Task) -> Opti
     for name in mounts.names_on(node, &hostname.unwrap_or_else(|| node.short())) {
         let used = Vec::from_iter(records.iter().filter(|it| it.name == name));
         let is_due = match used[..] {
-            [one] if one.node == node => is_news && (one.is_removed || one.binds(&key)),
+            // A task that waits for a missing volume may still count as running.
+            [one] if one.node == node && one.is_removed => at > known_ns,
+            [one] if one.node == node => {
+                is_news && (one.binds(&key) || one.released.contains(&key))
+            }
             // The leader was lost between the two writes of a change.
             [_, _, ..] => is_news || latest.is_some_and(|it| it.node == node),
             _ => is_news,
@@ -94,7 +98,7 @@ fn record_run(edit: &mut Edit<'_>, copies: &mut Copies<'_>, task: &Task) -> Opti
 
 /// The other nodes on which a task of this slot may have written to an unrecorded volume `name`. A
 /// node that crashes or is partitioned reports that late, or never.
-fn unseen_runs(view: &View, task: &Task, name: &str) -> Vec<Id<Node>> {
+pub(crate) fn unseen_runs(view: &View, task: &Task, name: &str) -> Vec<Id<Node>> {
     let is_unseen = |it: &&Task| {
         ran_at(it).is_none() && !matches!(it.status.state, TaskState::Rejected | TaskState::Failed)
     };
@@ -119,6 +123,7 @@ fn follow(edit: &mut Edit<'_>, mounts: &Mounts<'_>, (name, node): (&str, Id<Node
     let is_own = |it: &mut Volume| it.slots.contains_key(&key) && mounts.may_use(it);
     for mut left in Vec::from_iter(edit.named(name).extract_if(.., is_own)) {
         left.slots.remove(&key);
+        left.released.remove(&key);
         let (from, is_removed) = (left.node, left.is_removed);
         let is_shared = left.slots.keys().any(|it| slot_state(view, it) == SlotState::Busy);
         let mut earlier = left.earlier.iter_mut().filter(|it| it.node == node);
@@ -139,6 +144,7 @@ fn follow(edit: &mut Edit<'_>, mounts: &Mounts<'_>, (name, node): (&str, Id<Node
         other.earlier.retain(|it| it.node != node || it.is_missed());
     }
     let since = since.max(volume.bound_ns.map_or(0, |it| it + 1));
+    volume.released.remove(&key);
     volume.slots.insert(key, since);
     edit.put(volume);
 }
@@ -193,10 +199,10 @@ pub(super) fn suspect(edit: &mut Edit<'_>, (name, key): (&str, &str), node: Id<N
 /// Hands the copies of nodes that have joined again to their new IDs.
 pub(crate) fn follow_rejoins(view: &View) -> Vec<Change> {
     let mut edit = Edit::new(view);
-    for (id, reported) in view.all::<NodeVolumes>().filter(|it| !it.1.former_ids.is_empty()) {
-        let Ok(node) = id.parse() else { continue };
+    for (node, reported) in view.all_volume_pages() {
         for former in reported.former_ids.iter().filter(|it| view.is_lost(**it) && **it != node) {
-            reported.volumes.keys().for_each(|name| edit.follow_node(name, *former, node));
+            let names = view.volume_pages(node).flat_map(|page| page.volumes.keys());
+            names.for_each(|name| edit.follow_node(name, *former, node));
         }
     }
     edit.changes()

@@ -5,6 +5,7 @@
 //! | Module | Responsibility |
 //! |---|---|
 //! | [`crate::query::mounts`] | The volumes that a slot mounts |
+//! | [`abandon`] | Ending the wait for a copy |
 //! | [`claims`] | The stack that each belongs to |
 //! | [`edit`] | Changing their records |
 //! | [`home`] | Which copy each slot uses |
@@ -17,6 +18,7 @@
 //!
 //! The scheduler applies these in [`crate::write::decide::affinity`].
 
+pub(crate) mod abandon;
 pub(crate) mod claims;
 pub(crate) mod copies;
 pub(crate) mod edit;
@@ -28,6 +30,7 @@ pub(crate) mod reboots;
 pub(crate) mod restored;
 pub(crate) mod warning;
 
+pub use self::abandon::admit_abandon;
 pub use self::claims::{admit_volumes, foreign_volumes};
 pub use self::inventory::admit_volume_report;
 pub use self::reboots::note_orderly_stop;

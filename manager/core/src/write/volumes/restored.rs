@@ -7,18 +7,22 @@
 //! |---|---|
 //! | is known | the slot's tasks, up to the first one that is created after the restore and runs |
 //! | is new in its node's report | the slot's current task |
+//!
+//! A copy that came or changed after the state was saved is a *rival*. Unless the slot only prefers its
+//! volumes, it [waits](crate::query::stop) until an operator has chosen one of the two.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use skep_api::{Id, Node, Service, Slot, Task};
+use skep_api::{Id, Node, Service, Slot, Task, Time};
 
 use super::copies::Copies;
 use super::edit::Edit;
 use super::home::suspect;
+use super::inventory::Reported;
 use super::warning::{self, Location};
 use crate::query::mounts::{Mounts, has_volumes};
 use crate::query::volumes::{Home, ran_at};
-use crate::state::{Change, HeldVolume, StoreSurvey, View};
+use crate::state::{Change, CopyCause, HeldVolume, StoreSurvey, View, Volume};
 
 /// The warnings about known copies, for the tasks in these slots that already have a node.
 pub(crate) fn reconcile(view: &View, slots: &BTreeSet<(Id<Service>, Slot)>) -> Vec<Change> {
@@ -60,11 +64,7 @@ pub(crate) fn about_known_copy(
 }
 
 /// The warnings about the volumes that `node` reports for the first time.
-pub(super) fn after_report(
-    edit: &mut Edit<'_>,
-    node: &Node,
-    added: &BTreeMap<&String, &HeldVolume>,
-) -> Vec<Change> {
+pub(super) fn after_report(edit: &mut Edit<'_>, node: &Node, added: &Reported<'_>) -> Vec<Change> {
     let view = edit.view;
     let restored_ns = StoreSurvey::restored_at_ns(view).filter(|_| !added.is_empty());
     let Some(restored_ns) = restored_ns else { return Vec::new() };
@@ -83,6 +83,30 @@ pub(super) fn after_report(
         warning::record(view, task, message(view, &home, node))
     });
     warnings.collect()
+}
+
+/// Notes the rivals among the volumes that differ in the first report of `node` after the restore.
+pub(super) fn note_rivals(edit: &mut Edit<'_>, node: Id<Node>, changed: &Reported<'_>) {
+    let view = edit.view;
+    let Some(restored_ns) = StoreSurvey::restored_at_ns(view) else { return };
+    let restored_at = view.date_of_past(Time::from_nanos(restored_ns));
+    let (mut copies, content) = (Copies::new(view), |it: &HeldVolume| (it.created_secs, it.moves));
+    for (name, held) in changed {
+        let known = view.reported_volume(name, node).or_else(|| view.missing_volume(name, node));
+        let is_rival = known.map(content) != Some(content(held))
+            && (held.moves > 0 || Time::from_secs(held.created_secs) <= restored_at)
+            && copies.is_unused(name, node);
+        let is_in_doubt = |it: &&mut Volume| {
+            (it.node != node && it.tenant == held.tenant && !it.is_removed)
+                && !it.slots.is_empty()
+                && it.slots.keys().all(|key| it.since_ns(key) <= restored_ns)
+        };
+        for volume in edit.named(name).iter_mut().filter(|it| is_rival && is_in_doubt(it)) {
+            let slots = volume.slots.keys().cloned().collect();
+            let copy = volume.note(node, CopyCause::Unknown);
+            (copy.slots, copy.is_rival) = (slots, true);
+        }
+    }
 }
 
 /// The volumes and the home of an active task without a warning, if `node` is a home that the

@@ -162,7 +162,7 @@ pub fn volume_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
             && !view.is_lost(home.node)
             && super::moves::is_supported(view, home.node)
             && view.compat() == Compat::Skep;
-        let outcome = match view.requires_volumes(spec) || home.is_binding {
+        let outcome = match (view.requires_volumes(spec) || home.is_binding) && !home.is_released {
             _ if is_moved => "its task waits until the volume has moved",
             true => "its task waits for that node",
             false if node.is_some_and(|it| super::reboots::is_awaited(view, it)) => {

@@ -8,9 +8,9 @@ use skep_api::{
 use skep_manager_core::backup::restore::{self, Order, RestoredData, StackRestore};
 use skep_manager_core::volume_moves::{self, MoveRequest};
 use skep_manager_core::{
-    Change, Content, Removal, ServiceWrite, StackRequest, View, admit_owner, admit_remove_stack,
-    admit_stack, admit_update_service, admit_volumes, backup, note_orderly_stop, note_rollouts,
-    revision,
+    Change, Content, Removal, ServiceWrite, StackRequest, View, admit_abandon, admit_owner,
+    admit_remove_stack, admit_stack, admit_update_service, admit_volumes, backup,
+    note_orderly_stop, note_rollouts, revision,
 };
 
 use super::Site;
@@ -24,6 +24,9 @@ use crate::world::moves::{is_drained, is_online, submit, toggle_drain};
 pub(super) enum Operation {
     /// Stops the task's node for seconds or minutes.
     Reboot,
+    /// The same, and it returns without its disk, or with a new one.
+    LoseDisk,
+    AttachDisks,
     /// Drains the task's node, or activates a drained one.
     Drain,
     /// `volume prune --all` on every node.
@@ -44,13 +47,15 @@ pub(super) enum Operation {
     Restore,
 }
 
-const WEIGHTS: [(Operation, usize); 12] = [
+const WEIGHTS: [(Operation, usize); 14] = [
+    (Operation::LoseDisk, 2),
+    (Operation::AttachDisks, 1),
     (Operation::Reboot, 5),
     (Operation::Drain, 4),
     (Operation::Prune, 5),
     (Operation::RemoveVolume, 1),
     (Operation::Move, 1),
-    (Operation::Resolve, 2),
+    (Operation::Resolve, 4),
     (Operation::Scale, 3),
     (Operation::Deploy, 2),
     (Operation::Constrain, 3),
@@ -61,7 +66,7 @@ const WEIGHTS: [(Operation, usize); 12] = [
 
 impl Operation {
     pub(super) fn concerns_one_stack(self) -> bool {
-        !matches!(self, Self::Reboot | Self::Drain)
+        !matches!(self, Self::Reboot | Self::LoseDisk | Self::AttachDisks | Self::Drain)
     }
 }
 
@@ -80,6 +85,12 @@ impl Site {
         let host = &any.description.hostname;
         let changes = match (operation, view.service_named(&self.stacks[stack].service())) {
             (Operation::Reboot, _) => return self.reboot(node.id),
+            (Operation::LoseDisk, _) => {
+                let is_replaced = self.world.chance.toss();
+                self.reboot(node.id);
+                return self.lose_disk(node.id, is_replaced);
+            }
+            (Operation::AttachDisks, _) => return self.attach_disks(),
             (Operation::Drain, _) => {
                 let drained = view.nodes().find(|it| is_drained(it));
                 return toggle_drain(&mut self.world, drained.unwrap_or(node));
@@ -137,7 +148,8 @@ impl Site {
         }
         let own = Vec::from_iter(copies.filter(|it| it.1.stack == stack).map(|it| it.0));
         if let Some(place) = self.world.chance.any(&own).cloned() {
-            self.delete(&place, Removal::Named);
+            let removal = self.world.chance.pick(&[Removal::Named, Removal::Forced]);
+            self.delete(&place, removal);
         }
     }
 
@@ -147,7 +159,7 @@ impl Site {
         let mut spec =
             ServiceSpec { name: stack.service(), labels: owner.clone(), ..ServiceSpec::default() };
         spec.mode = Mode::Replicated { replicas: stack.replicas };
-        spec.labels.insert("skep.volume_affinity".to_owned(), stack.affinity.to_owned());
+        spec.labels.extend(stack.affinity.map(|it| ("skep.volume_affinity".into(), it.into())));
         spec.task.placement.constraints.extend(host.map(|it| format!("node.hostname=={it}")));
         spec.task.component.image = Image::Good.reference(view.version());
         let kind = MountKind::Volume { source: Some(stack.source.clone()), labels: owner };
@@ -170,26 +182,36 @@ impl Site {
     }
 
     fn resolve(&mut self, view: &View, stack: usize, seen: &Observed) -> Result<Vec<Change>> {
-        let command = seen.volume_problem().map_or("", |it| it.command.as_str());
-        let words = Vec::from_iter(command.split(' '));
-        let ["skep", "volume", "move", "--replace", "--from", from, volume, to] = words[..] else {
-            return Ok(Vec::new());
-        };
+        let Some(problem) = seen.volume_problem() else { return Ok(Vec::new()) };
+        let choices = problem.cause.split('`').chain([problem.command.as_str()]);
+        let choices =
+            choices.filter(|it| it.contains("--replace --from") || it.contains("abandon --node"));
+        let command = self.world.chance.any(&Vec::from_iter(choices)).unwrap_or_default();
         self.world.note(format!("user: {command}"));
+        let (from, volume, to) = match Vec::from_iter(command.split(' '))[..] {
+            ["skep", "volume", "move", "--replace", "--from", from, volume, to] => {
+                (from, volume, to)
+            }
+            ["skep", "volume", "abandon", "--node", host, volume] => {
+                self.disks.settled.remove(&(view.find_node(host)?.id, volume.to_owned()));
+                return admit_abandon(view, volume, Some(host)).map(|it| it.0);
+            }
+            _ => return Ok(Vec::new()),
+        };
         self.stacks[stack].replacing = Some((view.find_node(from)?.id, view.find_node(to)?.id));
         let (volume, to, from) = (volume.to_owned(), to.to_owned(), Some(from.to_owned()));
         let request = MoveRequest { volume, to, from, replaces: true };
         volume_moves::admit_move(view, &request).map(|it| it.0)
     }
 
-    /// Now and then, backs up each stack with one replica that runs well. A template's volumes have no backups.
+    /// Now and then, backs up each stack with one replica that runs well.
     pub(super) fn back_up(&mut self, seen: &[Observed; 2]) {
         let view = self.world.group.view();
         for (stack, seen) in self.stacks.iter_mut().zip(seen) {
             if let Some((_, node, volume)) =
                 seen.tasks.first().cloned().filter(|_| stack.replicas == 1)
                 && let Some(web) = view.service_named(&stack.service())
-                && (seen.problems.is_empty() && volume == stack.source)
+                && seen.problems.is_empty()
                 && (stack.backup.is_none() || self.world.chance.permille(200))
             {
                 let request = StackRequest {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{DirSource, Id, Node, ReportedVolume, Task, Time, VolumeReport};
-use skep_manager_core::volume_moves::{self, Transfer};
+use skep_manager_core::volume_moves::{self, Load, SHARED_BYTES_MAX, Transfer};
 use skep_manager_core::{Removal, Resource, admit_volume_report};
 
 use super::Site;
@@ -11,7 +11,7 @@ use super::promises::Writes;
 use crate::features::ShellBug;
 use crate::invariants::Violation;
 use crate::worker::Worker;
-use crate::world::moves::{is_online, nodes_of, submit};
+use crate::world::moves::{concluded, is_online, nodes_of, submit};
 
 /// A node, and a volume's name.
 pub(super) type Place = (Id<Node>, String);
@@ -27,6 +27,12 @@ pub(super) struct VolumeCopy {
 #[derive(Default)]
 pub(super) struct Disks {
     pub(super) copies: BTreeMap<Place, VolumeCopy>,
+    /// The copies on disks that are not mounted.
+    pub(super) detached: BTreeMap<Place, VolumeCopy>,
+    /// The volumes that existed when the swarm was last at rest, and that no operator has given up.
+    pub(super) settled: BTreeSet<Place>,
+    /// The removals of which the managers have not heard.
+    removed: BTreeSet<Place>,
     /// The stack and the volume of each task that a node has received.
     pub(super) mounts: BTreeMap<Id<Task>, (usize, String)>,
     /// The partitioned tasks whose copies the operator has replaced. Their later writes share that fate.
@@ -42,13 +48,14 @@ impl Disks {
     }
 
     /// As on a real node, other files of that name stay as `NAME.old-N`.
-    fn install(&mut self, (node, name): Place, copy: VolumeCopy) {
+    fn install(&mut self, (node, name): Place, copy: VolumeCopy, supersedes: bool) {
         let writes = copy.writes.clone();
+        let is_redundant = |old: &Writes| *old == writes || (supersedes && old.is_subset(&writes));
         let old = self.copies.insert((node, name.clone()), copy);
         let mut aside = (1..u32::MAX).map(|number| (node, format!("{name}.old-{number}")));
         let aside = aside.find(|place| !self.copies.contains_key(place));
         self.copies
-            .extend(aside.zip(old.filter(|it| !it.writes.is_empty() && it.writes != writes)));
+            .extend(aside.zip(old.filter(|it| !it.writes.is_empty() && !is_redundant(&it.writes))));
     }
 
     pub(super) fn describe(&self) -> String {
@@ -81,6 +88,10 @@ impl Site {
         }
         for (stack, place, is_owed) in running {
             let host = Worker::name(place.0);
+            if self.disks.settled.contains(&place) && !self.disks.copies.contains_key(&place) {
+                let fault = format!("a task has created the missing volume {} on {host}", place.1);
+                self.world.invariants.named("awaited", Err(fault))?;
+            }
             let (copy, own) =
                 (self.disks.open(place, stack, self.world.now), &mut self.stacks[stack]);
             if copy.stack != stack {
@@ -95,6 +106,44 @@ impl Site {
             }
         }
         Ok(())
+    }
+
+    /// Shows each node what its disk has.
+    pub(super) fn show_disks(&mut self) {
+        let is_checked = self.world.features.bug != Some(ShellBug::CreatesMissingVolumes);
+        for (node, agent) in &mut self.world.agents {
+            let own =
+                self.disks.copies.keys().chain(&self.disks.removed).filter(|it| it.0 == *node);
+            agent.machine().volumes = is_checked.then(|| own.map(|it| it.1.clone()).collect());
+        }
+    }
+
+    /// Takes the disk of a node that is switched off. A `replaced` one never returns.
+    pub(super) fn lose_disk(&mut self, node: Id<Node>, is_replaced: bool) {
+        self.world.note(format!("{} loses its disk; for good: {is_replaced}", Worker::name(node)));
+        let Disks { copies, detached, removed, .. } = &mut self.disks;
+        removed.retain(|place| place.0 != node);
+        for (place, copy) in Vec::from_iter(copies.extract_if(.., |place, _| place.0 == node)) {
+            let stack = &mut self.stacks[copy.stack];
+            stack.excused.extend(&copy.writes);
+            // Of two disks with one volume, only the first can return.
+            if !is_replaced && !detached.contains_key(&place) {
+                detached.insert(place, copy);
+                continue;
+            }
+            let others = copies.values().chain(detached.values());
+            stack.give_up(&others.fold(copy.writes, |only, other| &only - &other.writes));
+        }
+        self.show_disks();
+    }
+
+    /// Mounts the disks again, except over a volume that has been created or given up meanwhile.
+    pub(super) fn attach_disks(&mut self) {
+        let Disks { copies, detached, settled, .. } = &mut self.disks;
+        let is_awaited = |place: &Place| settled.contains(place) && !copies.contains_key(place);
+        let back = Vec::from_iter(detached.extract_if(.., |place, _| is_awaited(place)));
+        copies.extend(back);
+        self.world.note("user: the disks are mounted again");
     }
 
     /// A node holds a volume from when it receives a task until the task's sandbox has ended.
@@ -121,8 +170,13 @@ impl Site {
                 volume.stack = Some(self.stacks[copy.stack].name.to_owned());
                 volume
             });
-            let report = VolumeReport::new(volumes.collect(), Vec::new());
+            let mut report = VolumeReport::new(volumes.collect(), Vec::new());
+            let removed = self.disks.removed.iter().filter(|place| place.0 == node);
+            report.removed.extend(removed.map(|place| place.1.clone()));
             let changes = admit_volume_report(&view, node, &report);
+            if is_online(&self.world, node) && changes == Ok(Vec::new()) {
+                self.disks.removed.retain(|place| place.0 != node);
+            }
             if is_online(&self.world, node) && changes != Ok(Vec::new()) {
                 let words = format!("{} reports its volumes", Worker::name(node));
                 submit(&mut self.world, words, changes);
@@ -143,15 +197,21 @@ impl Site {
             Some((transfer, _, Some(end))) if end <= self.world.now => {
                 let error = self.copy(&transfer).err();
                 if error.is_some() || transfer.is_trial {
-                    let changes = Ok(transfer.conclude(&view, error));
-                    return submit(&mut self.world, format!("{transfer:?}: {error:?}"), changes);
+                    let bytes = self.world.chance.pick(&[0, 0, SHARED_BYTES_MAX]);
+                    let load = Load { bytes, is_tight: self.world.chance.permille(100) };
+                    let words = format!("{transfer:?}: {error:?}");
+                    return submit(
+                        &mut self.world,
+                        words,
+                        Ok(concluded(&view, transfer, error, load)),
+                    );
                 }
                 self.disks.copying = Some((transfer, epoch, None));
             }
             Some((transfer, _, arrival)) => {
                 let is_reported = |name: &String| view.volumes_on(transfer.to).contains_key(name);
                 if arrival.is_none() && transfer.volumes.iter().all(is_reported) {
-                    let changes = Ok(transfer.conclude(&view, None));
+                    let changes = Ok(concluded(&view, transfer.clone(), None, Load::default()));
                     submit(&mut self.world, format!("{transfer:?} is complete"), changes);
                 }
                 self.disks.copying = Some((transfer, epoch, arrival));
@@ -196,7 +256,7 @@ impl Site {
                 }));
                 self.disks.abandoned.extend(stale);
             }
-            self.disks.install(to, copy);
+            self.disks.install(to, copy, transfer.supersedes(&self.world.group.view(), name));
         }
         Ok(())
     }
@@ -204,18 +264,26 @@ impl Site {
     /// Deletes a copy unless its node or the leader refuses.
     pub(super) fn delete(&mut self, place: &Place, removal: Removal) {
         let (view, (node, name)) = (self.world.group.view(), place);
+        let confirms = |current| {
+            is_online(&self.world, current)
+                && self.disks.copies.contains_key(&(current, name.clone()))
+        };
         let is_allowed =
             view.needs(Resource::Volume { name, node: Some(*node) }).check(removal).is_ok()
+                && (removal != Removal::Prune
+                    || view.current_copy_of(name, *node).is_none_or(confirms))
                 || self.world.features.bug == Some(ShellBug::PruneAsksNobody);
         if !is_allowed || !is_online(&self.world, *node) || self.is_in_use(place) {
             return;
         }
         let Some(copy) = self.disks.copies.remove(place) else { return };
         self.world.note(format!("user: {removal:?} deletes {name} on {}", Worker::name(*node)));
+        self.disks.settled.remove(place);
+        self.disks.removed.insert(place.clone());
         let stack = &mut self.stacks[copy.stack];
         let is_removed =
             view.service_named(&stack.service()).is_none() && !stack.is_restoring(&view);
-        if removal == Removal::Named || is_removed {
+        if removal != Removal::Prune || is_removed {
             stack.give_up(&copy.writes);
         }
     }

@@ -16,7 +16,7 @@ mod promises;
 use skep_api::Compat;
 
 use self::commands::Operation;
-use self::disks::Disks;
+use self::disks::{Disks, Place};
 use self::promises::{Observed, Stack};
 use super::moves::is_online;
 use super::{Report, START, Setting, World};
@@ -117,6 +117,7 @@ impl Site {
 
     fn tick(&mut self, (millis_min, millis_max): (u64, u64)) -> Result<(), Violation> {
         self.world.now = self.world.now.after(self.world.chance.millis(millis_min, millis_max));
+        self.show_disks();
         self.world.tick()?;
         self.run_tasks()?;
         self.report();
@@ -142,11 +143,22 @@ impl Site {
             let seen = [0, 1].map(|stack| self.observe(stack));
             unmet = self.stacks.iter().zip(&seen).try_for_each(|(it, seen)| it.check_listed(seen));
             if unmet.is_ok() && !seen.iter().any(|it| it.is_changing) {
+                self.note_rest();
                 return Ok(seen);
             }
         }
         self.world.invariants.named("listed", unmet)?;
         Ok([0, 1].map(|stack| self.observe(stack)))
+    }
+
+    /// From now on, no task may create one of the volumes in use again.
+    fn note_rest(&mut self) {
+        let (view, disks) = (self.world.group.view(), &mut self.disks);
+        let is_earlier = |(node, name): &Place| {
+            view.copy_statuses(Some(*node)).iter().any(|it| it.volume == *name)
+        };
+        disks.settled.extend(disks.copies.keys().cloned());
+        disks.settled.retain(|place| !is_earlier(place));
     }
 
     fn is_at_rest(&self) -> bool {
@@ -172,6 +184,7 @@ mod tests {
         let broken = |seed, bug| run_with(seed, &Setting::default(), bug).violation;
         for (bug, promise) in [
             (ShellBug::PruneAsksNobody, "kept"),
+            (ShellBug::CreatesMissingVolumes, "awaited"),
             (ShellBug::HidesVolumeProblems, "listed"),
             (ShellBug::RemovesByPrefix, "separate"),
             (ShellBug::RestoresElsewhere, "restored"),

@@ -4,11 +4,13 @@
 //! | promise | |
 //! |---|---|
 //! | `kept` | Some disk has each acknowledged write, until the operator names its data |
+//! | `awaited` | No task creates a volume that is missing from its disk, until the operator abandons it |
 //! | `listed` | At rest, a service that lacks a task, or whose tasks lack those writes, has a problem |
 //! | `separate` | No task sees another stack's writes, and a command for one stack changes no other |
 //! | `restored` | After a restore, the task has the writes of the backup, and no later ones |
 //!
-//! The operator names data with `volume rm`, `volume move --replace` and a restore. As in Docker,
+//! The operator names data with `volume rm`, `volume move --replace` and a restore. A replaced disk takes
+//! the writes that only it had. As in Docker,
 //! `volume prune --all` names that of a removed stack.
 
 use std::collections::BTreeSet;
@@ -31,13 +33,16 @@ pub(super) type Writes = BTreeSet<u64>;
 #[derive(Debug)]
 pub(super) struct Stack {
     pub(super) name: &'static str,
-    pub(super) affinity: &'static str,
+    /// `None` for the default.
+    pub(super) affinity: Option<&'static str>,
     /// Replicas on different nodes have separate volumes of one name.
     pub(super) replicas: u64,
     /// The source of its mount, which may be a template.
     pub(super) source: String,
     /// The acknowledged writes whose data the operator has not named.
     pub(super) owed: Writes,
+    /// The writes that were on a disk when it went missing. The operator may go on without them.
+    pub(super) excused: Writes,
     pub(super) backup: Option<Backup>,
     /// How often a restore has replaced its files.
     pub(super) restores: u64,
@@ -83,10 +88,22 @@ impl Stack {
             true => "{{.Service.Name}}-{{.Task.Slot}}".to_owned(),
             false => format!("{name}_data"),
         };
-        let affinity = chance.pick(&["preferred", "preferred", "required"]);
+        let affinity =
+            chance.pick(&[None, None, Some("preferred"), Some("preferred"), Some("required")]);
         let replicas = chance.pick(&[1, 1, 2]);
-        let (owed, backup, restores, replaced, replacing) = Default::default();
-        Self { name, affinity, replicas, source, owed, backup, restores, replaced, replacing }
+        let (owed, excused, backup, restores, replaced, replacing) = Default::default();
+        Self {
+            name,
+            affinity,
+            replicas,
+            source,
+            owed,
+            excused,
+            backup,
+            restores,
+            replaced,
+            replacing,
+        }
     }
 
     pub(super) fn service(&self) -> String {
@@ -103,7 +120,13 @@ impl Stack {
     }
 
     pub(super) fn check_kept(&self, disks: &Disks) -> Checked {
-        let is_lost = |number: &&u64| disks.copies.values().all(|it| !it.writes.contains(*number));
+        let is_lost = |number: &&u64| {
+            disks
+                .copies
+                .values()
+                .chain(disks.detached.values())
+                .all(|it| !it.writes.contains(*number))
+        };
         match Vec::from_iter(self.owed.iter().filter(is_lost)) {
             lost if lost.is_empty() => Ok(()),
             lost => Err(format!("no disk has the writes {lost:?} of {}", self.name)),
@@ -111,7 +134,7 @@ impl Stack {
     }
 
     pub(super) fn check_listed(&self, seen: &Observed) -> Checked {
-        let (name, missing) = (self.name, &self.owed - &seen.writes);
+        let (name, missing) = (self.name, &(&self.owed - &seen.writes) - &self.excused);
         let is_whole = seen.tasks.len() as u64 >= seen.replicas;
         match is_whole {
             false if seen.problems.is_empty() => {

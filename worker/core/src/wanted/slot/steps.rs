@@ -109,7 +109,8 @@ impl OwnedSlot {
         };
         let must_keep_running =
             task.restart.as_ref().is_some_and(|it| it.condition == RestartCondition::Any);
-        let is_transient = matches!(seen.run, Run::Refused { cause: Cause::Passing, .. });
+        let is_transient =
+            matches!(seen.run, Run::Refused { cause, .. } if cause != Cause::Lasting);
         with_verdict(next, |state| match state {
             _ if state < TaskState::Starting => None,
             _ if task.kill.is_some() || is_transient => Some(Verdict::Unconfirmed),

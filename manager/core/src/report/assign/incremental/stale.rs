@@ -12,6 +12,7 @@
 //! | which nodes suit a staying replica | its own | its tasks' | its tasks' |
 //! | anything | | | those that own a slot whose held task has dependencies |
 //! | a new secret | those with `basic_auth` | | all, if the swarm has an upstream |
+//! | a record of volumes | | | their node |
 //! | a record | | | as its kind declares, in `state/records/kinds.rs` |
 //! | anything else | all | all | all |
 
@@ -41,12 +42,13 @@ pub(super) struct Stale {
 
 impl Stale {
     pub(super) fn new(view: &View, difference: &Difference<'_>) -> Self {
-        let Difference { before, nodes, services, tasks, records, swarm, other, secrets } =
+        let Difference { before, nodes, services, tasks, records, swarm, other, secrets, .. } =
             difference;
         let everything = *swarm || *other || records.contains(&Recompute::Everything);
         let mut stale = Self {
             everything,
             swarm: records.contains(&Recompute::SwarmPart),
+            nodes: difference.volume_holders.clone(),
             all_nodes: everything || records.contains(&Recompute::NodeParts),
             ..Self::default()
         };

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use skep_api::{Id, Node, Service};
 
 use super::{State, holds, is_global, is_holding, pins};
+use crate::query::mounts::source_of;
 use crate::state::{LostNode, View};
-use crate::write::backup::coverage::live_volumes;
 use crate::write::backup::global_jobs;
+use crate::write::backup::volumes::is_mounted_by;
 use crate::write::stores::StoreName;
 
 /// Keeps the tasks of a service off the nodes where their data is not restored yet.
@@ -44,11 +45,16 @@ impl Hold {
                 hold.barred.extend(state.heirs(lost));
             }
         }
-        for name in live_volumes(view, service) {
-            for lost in state.lost.values() {
-                let Some(volume) = lost.volumes.get(name) else { continue };
+        for lost in state.lost.values() {
+            for (name, volume) in
+                lost.volumes.iter().filter(|it| is_mounted_by(view, service, it.0))
+            {
                 hold.barred.extend(state.heirs(lost).into_iter().chain(volume.destination));
                 if !is_global(service) {
+                    // Only the slot of a volume with a templated name needs it, and waits by its record.
+                    if source_of(view, &service.spec, name).is_some_and(|source| source != name) {
+                        continue;
+                    }
                     let empty = view.nodes().filter(|node| !holds(view, node, name));
                     hold.barred.extend(empty.map(|node| node.id));
                 } else if is_open(lost) {

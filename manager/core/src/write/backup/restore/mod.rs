@@ -16,6 +16,7 @@ mod finish;
 mod runs;
 #[cfg(test)]
 mod tests;
+pub mod volumes;
 
 use skep_api::levels::{STACK_RESTORE_LEVEL, VOLUME_RECORDS_LEVEL};
 use skep_api::{Error, ErrorKind, Node, NodeState, Result, STACK_LABEL, Task, TaskState, Time};

@@ -2,14 +2,16 @@
 
 use skep_api::TaskState;
 
-use super::volumes::{id, place, report, warning};
+use super::volumes::{id, place, report, set_affinity, warning};
 use crate::query::moves::hostname;
 use crate::state::{OldVolume, Volume, VolumeHome, VolumeMove};
 use crate::tests::{Cluster, cluster};
-use crate::write::volumes::moves::{MoveRequest, admit_cancel, admit_move, due};
+use crate::write::volumes::moves::{
+    Load, MoveRequest, Transfer, admit_cancel, admit_move, conclude, due,
+};
 use crate::{Change, FEATURE_LEVEL, Object};
 
-/// Three nodes of this release. `db.1` has run on n3 with the volume `data`.
+/// Three nodes of this release, on which services prefer their volumes. `db.1` has run on n3 with the volume `data`.
 pub(super) fn swarm(settings: &str) -> Cluster {
     swarm_at(FEATURE_LEVEL, settings)
 }
@@ -17,6 +19,7 @@ pub(super) fn swarm(settings: &str) -> Cluster {
 pub(super) fn swarm_at(level: u32, settings: &str) -> Cluster {
     let mut swarm = cluster("node n1 pause\nnode n2 pause\nnode n3");
     swarm.apply(vec![Change::Level(level)]);
+    set_affinity(&mut swarm, Some(false));
     for node in ["n1", "n2", "n3"] {
         set_level(&mut swarm, node, level);
     }
@@ -41,8 +44,13 @@ fn request(swarm: &Cluster, line: &str) -> skep_api::Result<Vec<Change>> {
     admit_move(&swarm.view(), &request).map(|admitted| admitted.0)
 }
 
+fn passed(swarm: &Cluster, transfer: &Transfer) -> Vec<Change> {
+    conclude(&swarm.view(), &[(transfer.clone(), Ok(Load::default()))])
+}
+
 /// Runs each step until the swarm is quiet. `check` passes the first trial that is due, `copy` also
-/// completes its transfer, and `fail` fails either. `stop` is a node's orderly stop.
+/// completes its transfer, and `fail` fails either. `stop` is a node's orderly stop, and `loses` a report
+/// of its empty disk.
 pub(super) fn play(swarm: &mut Cluster, script: &str) {
     for line in script.split("; ") {
         if line == "copy" && due(&swarm.view()).first().is_some_and(|it| it.is_trial) {
@@ -51,6 +59,14 @@ pub(super) fn play(swarm: &mut Cluster, script: &str) {
         let view = swarm.view();
         match Vec::from_iter(line.split(' '))[..] {
             ["holds", node, ref volumes @ ..] => report(swarm, node, volumes, &[]),
+            ["loses", node] => {
+                let empty = skep_api::VolumeReport::default();
+                swarm.apply(crate::admit_volume_report(&view, id(swarm, node), &empty).unwrap());
+            }
+            ["default"] => set_affinity(swarm, None),
+            ["abandon", ref node @ ..] => {
+                swarm.apply(crate::admit_abandon(&view, "data", node.first().copied()).unwrap().0);
+            }
             ["released", node] => set_level(swarm, node, 8),
             ["move" | "skep", ..] => swarm.apply(request(swarm, line).unwrap()),
             ["cancel"] => swarm.apply(admit_cancel(&view, "data", None).unwrap().0),
@@ -62,13 +78,13 @@ pub(super) fn play(swarm: &mut Cluster, script: &str) {
                 swarm.apply(Vec::from_iter(crate::note_orderly_stop(&view, id(swarm, node))));
                 swarm.run(&format!("decide\nnode {node} down"));
             }
-            ["check"] => swarm.apply(due(&view)[0].conclude(&view, None)),
-            ["fail"] => swarm.apply(due(&view)[0].conclude(&view, Some("full"))),
+            ["check"] => swarm.apply(passed(swarm, &due(&view)[0])),
+            ["fail"] => swarm.apply(conclude(&view, &[(due(&view).remove(0), Err("full".into()))])),
             ["copy"] => {
                 let transfer = due(&view).into_iter().next().expect(script);
                 let names = Vec::from_iter(transfer.volumes.iter().map(String::as_str));
                 report(swarm, &hostname(&view, transfer.to), &names, &[]);
-                swarm.apply(transfer.conclude(&swarm.view(), None));
+                swarm.apply(passed(swarm, &transfer));
             }
             _ => swarm.run(line),
         }
@@ -90,7 +106,6 @@ fn problems(swarm: &Cluster) -> Vec<String> {
 
 #[test]
 fn a_task_runs_only_where_its_data_is_however_its_move_goes() {
-    const NO_NODE: &str = "provide one, or end the drain";
     for (script, expected, problem_count) in [
         ("move data n2", "is moving from n3 to n2", 0),
         ("move data n2; lead; move data n2; copy; move data n2", "n2", 0),
@@ -103,20 +118,20 @@ fn a_task_runs_only_where_its_data_is_however_its_move_goes() {
         ("move data n2; fail; cancel", "n3", 0),
         ("move data n2; holds n2 data; node n2 down; node n2 ready; move data n2; copy", "n2", 0),
         ("move data n2; node n3 down", "until that node is back", 1),
-        ("move data n2; node n3 down; node n2 down", "on n3, which is down", 1),
+        ("move data n2; node n3 down; node n2 down", "on n3, which is down", 2),
         ("move data n2; node n3 down; node n3 ready; copy", "n2", 0),
         ("node n3 drain; copy; node n3 active; update db env=A=1", "n1", 0),
         ("node n3 drain; fail; copy", "n2", 0),
         ("node n3 drain; node n1 down; copy", "n2", 0),
         ("node n3 drain; fail; fail; wait 60; fail; fail", "n3", 1),
-        ("node n3 drain; check; fail; fail", NO_NODE, 1),
+        ("node n3 drain; check; fail; fail", "n3", 1),
         ("node n3 drain; check; node n1 down; copy", "n2", 0),
         ("node n3 drain; fail; fail; wait 60; copy", "n1", 0),
         ("node n3 drain; fail; fail; node n3 active", "n3", 0),
-        ("released n1; released n2; node n3 drain; node n3 down; node n3 ready", NO_NODE, 1),
+        ("released n1; released n2; node n3 drain; node n3 down; node n3 ready", "n3", 1),
         ("update db replicas=0; node n3 drain; copy; node n3 down; update db replicas=1", "n1", 0),
         ("rm db; node n3 drain; svc db volume=data; copy", "n1", 0),
-        ("rm db; move data n2; copy; node n2 down; svc db volume=data", "n2, which is down", 0),
+        ("rm db; move data n2; copy; node n2 down; svc db volume=data", "n2, which is down", 1),
     ] {
         for settings in ["", "update.order=start-first", "label=skep.volume_affinity:required"] {
             let mut swarm = swarm(settings);
@@ -140,7 +155,7 @@ fn a_copy_begins_after_the_tasks_have_ended_and_counts_only_for_its_own_move() {
     swarm.run("run");
     let first = due(&swarm.view()).remove(0);
     play(&mut swarm, "cancel; move data n2");
-    assert_eq!(first.conclude(&swarm.view(), None), []);
+    assert_eq!(passed(&swarm, &first), []);
 }
 
 #[test]
@@ -180,7 +195,7 @@ fn a_rebuild_restores_a_volume_once_at_any_step_of_its_move() {
         play(&mut swarm, "move data n2");
         let [own, source, holder] = ["n1", "n3", holder].map(|node| id(&swarm, node));
         // The destination has not reported its copy yet.
-        swarm.apply(due(&swarm.view())[0].conclude(&swarm.view(), None));
+        swarm.apply(passed(&swarm, &due(&swarm.view())[0]));
         swarm.run(script);
         swarm.apply(backup::lose_nodes(&swarm.view(), own, false));
         swarm.apply(vec![backup::start_rebuild(&swarm.view(), String::new())]);
@@ -284,6 +299,15 @@ fn the_stored_forms_are_stable() {
     }
     check::<VolumeHome>(
         r#"{"node":"ID","hostname":"n2","volumes":["data"],"since_ns":7,"stack":"shop","tenant":"t1","earlier":["ID"]}"#,
+    );
+    check::<VolumeMove>(
+        r#"{"volumes":[],"from":"ID","to":null,"phase":"draining","returning":[],"error":"","failed_on":[],"retry_at":null,"is_queued":true,"bytes":7,"failed_copies":2}"#,
+    );
+    check::<Volume>(
+        r#"{"name":"a","node":"ID","hostname":"n1","released":["db.1"],"earlier":[{"node":"ID","cause":"unknown","is_rival":true}]}"#,
+    );
+    check::<crate::state::NodeVolumes>(
+        r#"{"volumes":{"a":{"created_secs":1,"moves":2,"opts_out":true}},"missing":{"b":{"created_secs":1}},"restored_ns":7}"#,
     );
     check::<OldVolume>(r#"{"successor":"ID"}"#);
     check::<VolumeHome>(

@@ -39,7 +39,7 @@ fn a_task_never_gets_an_earlier_copy_and_a_prune_never_takes_the_data() {
     for (script, task, expected, problems) in [
         ("run", "n1", AT_HOME, ""),
         ("update db label=team:a; wait 60", "n1", AT_HOME, ""),
-        ("stop n1", "it has 5m", "n1 current; n3 old copy", ""),
+        ("stop n1", "it has 5m", "n1 current; n3 old copy", "unavailable"),
         ("stop n1; wait 280; node n1 ready", "n1", AT_HOME, ""),
         ("stop n1; wait 300", "n2", ELSEWHERE, "left-behind"),
         ("stop n1; node n1 drain", "n2", ELSEWHERE, "left-behind"),
@@ -47,9 +47,14 @@ fn a_task_never_gets_an_earlier_copy_and_a_prune_never_takes_the_data() {
             "node n2 pause; node n1 down",
             "n3 has only an earlier copy",
             "n1 current; n3 old copy",
-            "",
+            "unavailable",
         ),
-        ("require; node n1 down; wait 900", "which is down", "n1 current; n3 old copy", ""),
+        (
+            "require; node n1 down; wait 900",
+            "which is down",
+            "n1 current; n3 old copy",
+            "unavailable",
+        ),
         (
             "require; update db label=skep.volume_affinity:preferred; node n1 down",
             "n2",
@@ -66,7 +71,12 @@ fn a_task_never_gets_an_earlier_copy_and_a_prune_never_takes_the_data() {
         ("AWAY; node n1 ready; copy; node n1 down", "n2", ELSEWHERE, "left-behind"),
         ("AWAY; node n1 ready; fail; lead; wait 900", "n2", ELSEWHERE, "left-behind"),
         ("AWAY; node n1 ready; check; fail", "n2", ELSEWHERE, "left-behind"),
-        ("AWAY; node n1 ready; node n2 down", "has only an earlier copy", ELSEWHERE, "left-behind"),
+        (
+            "AWAY; node n1 ready; node n2 down",
+            "has only an earlier copy",
+            ELSEWHERE,
+            "left-behind unavailable",
+        ),
         (
             "update db replicas=0; holds n1; node n1 pause; update db replicas=1",
             "n2",

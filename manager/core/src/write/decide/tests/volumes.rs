@@ -12,12 +12,21 @@ use crate::{
 const REQUIRED: &str = "label=skep.volume_affinity:required";
 const NEW_ON_N1: &str = "volume is new: data starts empty on n1; its data is on n3, which is down";
 
-/// Three nodes. `db.1` runs on n3, which the scheduler would choose last.
+/// Three nodes, on which services prefer their volumes. `db.1` runs on n3, which the scheduler would
+/// choose last.
 fn swarm(settings: &str) -> Cluster {
     let mut swarm = cluster("node n1 pause\nnode n2 pause\nnode n3");
     swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
+    set_affinity(&mut swarm, Some(false));
     swarm.run(&format!("svc db {settings}\nrun\nnode n1 active\nnode n2 active\nrun"));
     swarm
+}
+
+/// Sets the swarm's `volume-affinity`: whether it is `required`.
+pub(super) fn set_affinity(swarm: &mut Cluster, requires_volumes: Option<bool>) {
+    let mut settings = swarm.view().settings();
+    settings.requires_volumes = requires_volumes;
+    swarm.apply(vec![swarm.view().put_record(skep_api::SwarmSettings::KEY, "", &settings)]);
 }
 
 /// The node of a slot's newest task, or the reason why it has none.
@@ -35,10 +44,13 @@ pub(super) fn id(swarm: &Cluster, node: &str) -> Id<Node> {
     swarm.view().find_node(node).unwrap().id
 }
 
+/// Reports the volumes of a node, on which a user has removed the others that it had.
 pub(super) fn report(swarm: &mut Cluster, node: &str, volumes: &[&str], former_ids: &[Id<Node>]) {
+    let (view, node) = (swarm.view(), id(swarm, node));
     let volumes = volumes.iter().map(|name| ReportedVolume::new((*name).to_owned(), 1));
-    let report = VolumeReport::new(volumes.collect(), former_ids.to_vec());
-    swarm.apply(admit_volume_report(&swarm.view(), id(swarm, node), &report).unwrap());
+    let mut report = VolumeReport::new(volumes.collect(), former_ids.to_vec());
+    report.removed.extend(view.volume_pages(node).flat_map(|it| it.volumes.keys().cloned()));
+    swarm.apply(admit_volume_report(&view, node, &report).unwrap());
 }
 
 #[test]
@@ -176,7 +188,7 @@ fn a_required_volume_is_waited_for_until_the_option_is_changed() {
         swarm.run(&format!("{script}\nrun"));
         assert_eq!(place(&swarm, "db.1"), format!("waiting for volume data on n3, which {state}"));
         let lines = explain_task(&swarm.view(), &swarm.find("db.1"), swarm.now);
-        assert!(lines.last().unwrap().contains("skep.volume_affinity=preferred"), "{lines:?}");
+        assert!(lines.last().unwrap().contains("skep problems"), "{lines:?}");
         swarm.run("update db label=skep.volume_affinity:preferred\nrun");
         assert_eq!(place(&swarm, "db.1"), "n1", "{script}");
     }

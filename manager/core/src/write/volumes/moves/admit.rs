@@ -54,7 +54,9 @@ pub fn admit_move(view: &View, request: &MoveRequest) -> Result<(Vec<Change>, Vo
         return Err(refused(format!("volume {} {}", rival.names(), rival.describe(view)))
             .hint("wait for that, or give it up with `skep volume move --cancel`"));
     }
-    let has_arrived = matches!(earlier, Some((_, CopyCause::Moved))) && successor == Some(to);
+    let has_arrived = matches!(earlier, Some((_, CopyCause::Moved)))
+        && successor == Some(to)
+        && view.missing_volume(name, to).is_none();
     if has_arrived || (successor.is_none() && from == to && next.returning.is_empty()) {
         let is_failed = |key: &&str| view.get::<VolumeMove>(key).is_some_and(|it| !it.is_active());
         let failed = next.earlier(view).filter(is_failed);
@@ -67,6 +69,11 @@ pub fn admit_move(view: &View, request: &MoveRequest) -> Result<(Vec<Change>, Vo
             "volume {name} on {old} is an old copy; its data is on {new}"
         ))
         .hint("leave out `--from`, or add `--replace` to go back to the old copy"));
+    }
+    if let Some(missing) = next.missing(view) {
+        let host = hostname(view, from);
+        return Err(refused(format!("volume {missing} is missing from the disk of {host}"))
+            .hint("`skep problems` lists your choices"));
     }
     if from != to {
         check_copy(view, &next, to, request)?;
@@ -185,7 +192,7 @@ pub fn admit_cancel(
 
 /// The node that was named, or else the one whose copy slots use, or else the only one with a copy.
 fn source(view: &View, name: &str, named: Option<&str>) -> Result<Id<Node>> {
-    let holds = |node: &Id<Node>| view.volumes_on(*node).contains_key(name);
+    let holds = |node: &Id<Node>| view.holds_volume(name, *node);
     let mut volumes = view.volumes_named(name);
     volumes.retain(|it| !it.is_removed && view.node(it.node).is_some());
     let state = |it: &Volume| it.slots.keys().map(|key| slot_state(view, key)).max();

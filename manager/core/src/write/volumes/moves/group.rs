@@ -16,7 +16,7 @@ use skep_api::levels::VOLUME_RECORDS_LEVEL;
 use skep_api::{Availability, Compat, Id, Node, NodeCondition, Service, Slot, Task, standalone};
 
 use super::{can_check, is_supported};
-use crate::query::mounts::Mounts;
+use crate::query::mounts::{Mounts, may_mount};
 use crate::query::moves::{active, is_connected};
 use crate::query::stop::may_write;
 use crate::query::volumes::{Home, SlotState, has_sibling, slot_of, slot_state};
@@ -64,7 +64,8 @@ impl<'a> User<'a> {
     /// With `--compat swarm`, only `required` ties a slot to its data.
     fn keeps_data(&self) -> bool {
         let view = self.mounts.view;
-        view.compat() == Compat::Skep || view.requires_volumes(&self.service.spec)
+        (view.compat() == Compat::Skep || view.requires_volumes(&self.service.spec))
+            && !self.home.as_ref().is_some_and(|it| it.is_released)
     }
 
     /// Whether a task waits because the volumes on `from` are on the wrong node for it.
@@ -198,7 +199,7 @@ impl VolumeMove {
     }
 
     pub(super) fn has_other_owner(&self, view: &View, name: &str, node: Id<Node>) -> bool {
-        let owner = |node| view.volumes_on(node).remove(name).map(|it| (it.stack, it.tenant));
+        let owner = |node| view.held_volume(name, node).map(|it| (it.stack, it.tenant));
         let other = owner(node).filter(|it| *it != (None, None));
         other.zip(owner(self.from)).is_some_and(|(other, own)| other != own)
     }
@@ -236,6 +237,8 @@ pub(crate) fn planned(view: &View) -> Vec<VolumeMove> {
     let drained = BTreeSet::from_iter(view.nodes_draining());
     let mut sources = if drained.is_empty() { Vec::new() } else { view.volumes() };
     sources.retain(|it| drained.contains(&it.node) && !it.is_removed);
+    let leaving = active(view).flat_map(|it| it.volumes.iter().map(|name| (name, it.from)));
+    let leaving = BTreeSet::from_iter(leaving);
     let waiting = view.unplaced().filter(|task| task.is_wanted());
     for (task, mounts) in waiting.filter_map(|task| Some((task, Mounts::of(view, task)?))) {
         let volumes = mounts.volumes();
@@ -250,6 +253,7 @@ pub(crate) fn planned(view: &View) -> Vec<VolumeMove> {
             sources.extend(volumes);
         }
     }
+    sources.retain(|it| !leaving.contains(&(&it.name, it.node)));
     for volume in sources.iter().filter(|it| !view.is_lost(it.node) && is_supported(view, it.node))
     {
         let is_free =
@@ -285,6 +289,8 @@ fn return_of(view: &View, volume: &Volume) -> Option<VolumeMove> {
         && users.iter().any(|it| it.keeps_data() && it.state > SlotState::Leftover)
         && !users.iter().any(is_working)
         && !back.is_interim_shared(view)
+        // A missing copy may have had writes.
+        && back.interim(view).iter().all(|it| view.missing_volume(&it.0, it.1).is_none())
         && back.interim(view).iter().all(|it| can_check(view, it.1) && is_connected(view, it.1))
         && obstacle(view, &back, from.id).is_none();
     is_possible.then_some(back)
@@ -303,10 +309,23 @@ pub(super) fn slots_that_left(view: &View, name: &str, node: Id<Node>) -> BTreeS
 
 /// Whether a task may write to one of these volumes on `node`.
 pub(crate) fn is_mounted(view: &View, volumes: &BTreeSet<String>, node: Id<Node>) -> bool {
-    view.tasks_on(node).filter(|task| may_write(task)).any(|task| {
+    writers(view, node, |name| volumes.contains(name)).any(|it| !it.is_disjoint(volumes))
+}
+
+/// The volumes to which a task may write on `node`.
+pub(super) fn mounted_on(view: &View, node: Id<Node>) -> BTreeSet<String> {
+    writers(view, node, |_| true).flatten().collect()
+}
+
+/// The volumes of each task on `node` that may write, and may mount one that `is_meant`.
+fn writers(
+    view: &View,
+    node: Id<Node>,
+    is_meant: impl Fn(&str) -> bool,
+) -> impl Iterator<Item = BTreeSet<String>> {
+    view.tasks_on(node).filter(|task| may_write(task)).filter_map(move |task| {
         // The task of a removed service may still be stopping.
-        let mounts =
-            view.spec_of(task).map(|it| Mounts::new(view, (task.service, task.slot), it, ""));
-        mounts.is_some_and(|mounts| !mounts.portable_names().is_disjoint(volumes))
+        let spec = view.spec_of(task).filter(|spec| may_mount(spec, &is_meant))?;
+        Some(Mounts::new(view, (task.service, task.slot), spec, "").portable_names())
     })
 }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | the move is recorded | [`admit_move`], [`admit_restore`], or `decide::moves` for those that `group` plans |
 //! | the nodes confirm what only their disks can tell, while the tasks still run | the shell, for each trial that is [`due`] |
+//! | its turn comes | `turns` |
 //! | its tasks stop, and their successors wait | `query::moves` |
 //! | once their nodes report them ended, the volumes are copied and verified | the shell, for each transfer that is [`due`] |
 //! | the records switch, and the source's copies become earlier ones | `decide::moves` |
@@ -14,6 +15,7 @@
 mod admit;
 pub(crate) mod group;
 mod switch;
+pub(crate) mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,16 +24,19 @@ use skep_api::levels::{VOLUME_MOVES_LEVEL, VOLUME_RECORDS_LEVEL};
 use skep_api::{Id, Node};
 
 pub use self::admit::{MoveRequest, admit_cancel, admit_move, admit_restore, is_restored};
-use self::group::Occupant;
+use self::group::{Occupant, mounted_on};
+pub use self::turns::{LARGE_COPIES_MAX, SHARED_BYTES_MAX};
 use crate::query::binds;
 pub use crate::query::moves::awaits_transfer;
 use crate::query::moves::{active, is_connected};
 use crate::query::volumes::SlotState;
 pub use crate::state::VolumeMove;
-use crate::state::{Change, Phase, View};
+use crate::state::{Change, CopyCause, Draft, Phase, View};
 
 /// The pause before the leader tries a failed destination again.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
+/// Each copy that has stopped tasks in vain doubles that pause, up to about an hour.
+const DOUBLINGS_MAX: u32 = 6;
 /// An error comes from a node, and is stored.
 const ERROR_CHARS_MAX: usize = 500;
 
@@ -46,10 +51,23 @@ pub struct Transfer {
     pub checks: BTreeMap<Id<Node>, Check>,
     /// Whether the tasks still run, so that nothing is copied.
     pub is_trial: bool,
+    /// Whether it is known to take little time.
+    pub is_small: bool,
     key: String,
     /// That of the record. Between two equal moves, tasks may have written.
     version: u64,
 }
+
+/// What a trial has measured. Nothing is measured for a copy, or without a check for room.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Load {
+    pub bytes: u64,
+    /// Whether the destination lacks room for another [`SHARED_BYTES_MAX`].
+    pub is_tight: bool,
+}
+
+/// How a transfer has ended.
+pub type Outcome = Result<Load, String>;
 
 /// Facts on the disk of one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,19 +88,40 @@ pub fn all(view: &View) -> Vec<VolumeMove> {
 
 /// The trials and transfers whose nodes are connected. For a transfer, the tasks have ended.
 pub fn due(view: &View) -> Vec<Transfer> {
+    let mut mounted = BTreeMap::new();
     let due = active(view).filter_map(|it| {
-        let (to, key) = (it.to.filter(|_| it.phase != Phase::Copied)?, it.key());
+        let to = it.to.filter(|_| it.phase != Phase::Copied)?;
+        let (key, is_trial) = (it.key(), it.awaits_check);
         let version = view.record_meta::<VolumeMove>(&key)?.version;
-        let is_trial = it.awaits_check;
         let checks = if is_trial || it.is_return { it.checks(view) } else { BTreeMap::new() };
-        let is_ready = |node| {
-            is_connected(view, node) && (is_trial || !group::is_mounted(view, &it.volumes, node))
+        let mut is_unused = |node| {
+            let names = mounted.entry(node).or_insert_with(|| mounted_on(view, node));
+            it.volumes.is_disjoint(names)
         };
+        let is_ready = |node| is_connected(view, node) && (is_trial || is_unused(node));
         let is_due = it.nodes().chain(checks.keys().copied()).all(is_ready);
         let (volumes, from) = (it.volumes.clone(), it.from);
-        is_due.then_some(Transfer { volumes, from, to, checks, is_trial, key, version })
+        let is_small = is_trial || it.bytes.is_some_and(|bytes| bytes <= SHARED_BYTES_MAX);
+        is_due.then_some(Transfer { volumes, from, to, checks, is_trial, is_small, key, version })
     });
     due.collect()
+}
+
+/// The changes that store the outcomes of those transfers that are still due.
+pub fn conclude(view: &View, outcomes: &[(Transfer, Outcome)]) -> Vec<Change> {
+    let (due, mut draft) = (BTreeSet::from_iter(due(view)), Draft::new(view, view.time()));
+    for (transfer, outcome) in outcomes.iter().filter(|it| due.contains(&it.0)) {
+        let view = draft.view();
+        let changes = match (view.get::<VolumeMove>(&transfer.key), outcome) {
+            (None, _) => Vec::new(),
+            (Some(it), Err(error)) => it.fail(&view, error),
+            (Some(it), Ok(load)) if transfer.is_trial => it.pass(&view, *load),
+            (Some(it), Ok(_)) => vec![VolumeMove { phase: Phase::Copied, ..it.clone() }.put(&view)],
+        };
+        drop(view);
+        draft.add(changes);
+    }
+    draft.finish()
 }
 
 impl Transfer {
@@ -92,14 +131,10 @@ impl Transfer {
         moving.flat_map(|it| it.interim(view)).map(|(_, node)| node).collect()
     }
 
-    /// The changes that store its outcome.
-    pub fn conclude(&self, view: &View, error: Option<&str>) -> Vec<Change> {
-        match (view.get::<VolumeMove>(&self.key).filter(|_| due(view).contains(self)), error) {
-            (None, _) => Vec::new(),
-            (Some(it), Some(error)) => it.fail(view, error),
-            (Some(it), None) if self.is_trial => it.proceed(view),
-            (Some(it), None) => vec![VolumeMove { phase: Phase::Copied, ..it.clone() }.put(view)],
-        }
+    /// Whether the destination's copy of `name` is one that a move has left or begun.
+    pub fn supersedes(&self, view: &View, name: &str) -> bool {
+        let volume = view.volume(name, self.from).filter(|_| view.volume(name, self.to).is_none());
+        volume.is_some_and(|it| it.copy_on(self.to).is_some_and(|it| it.cause == CopyCause::Moved))
     }
 }
 
@@ -117,6 +152,20 @@ impl VolumeMove {
         let earlier = self.earlier(view).filter(|key| *key != self.key());
         changes.extend(earlier.filter_map(|key| view.remove_record::<Self>(key)));
         changes
+    }
+
+    /// Follows a trial that has succeeded.
+    fn pass(&self, view: &View, load: Load) -> Vec<Change> {
+        if self.phase != Phase::Draining {
+            return self.proceed(view);
+        }
+        // Without room for the others, it goes alone like a large one.
+        let bytes = load.bytes.max(if load.is_tight { SHARED_BYTES_MAX + 1 } else { 0 });
+        let measured = Self { bytes: Some(bytes), ..self.clone() };
+        match measured.has_turn(turns::under_way(view).filter(|it| it.stops_tasks())) {
+            true => measured.proceed(view),
+            false => vec![measured.queued().put(view)],
+        }
     }
 
     /// Lets it stop its tasks.
@@ -141,7 +190,6 @@ impl VolumeMove {
                 self.phase == Phase::Draining && self.occupant(view, name, to) == Occupant::Unused
             });
             let (blank, binds) = (blank.cloned().collect(), binds.map(str::to_owned).collect());
-            // After a failed copy, only the tasks of a requested move can start on the source again.
             let needs_room = self.phase == Phase::Draining && can_check(view, self.from);
             let check = Check { blank, binds, needs_room };
             checks.extend((check != Check::default()).then_some((to, check)));
@@ -156,6 +204,11 @@ impl VolumeMove {
             it.node != self.from && self.returning.iter().any(|key| it.slots.contains_key(key))
         });
         used.map(|it| (it.name.clone(), it.node)).collect()
+    }
+
+    /// One of its volumes that is gone from the source's disk.
+    pub(crate) fn missing(&self, view: &View) -> Option<&String> {
+        self.volumes.iter().find(|name| view.missing_volume(name, self.from).is_some())
     }
 
     /// The keys of the recorded moves of these copies.
@@ -177,7 +230,9 @@ impl VolumeMove {
         }
         next.failed_on.extend(next.to.take());
         next.returning.clear();
-        (next.phase, next.retry_at) = (Phase::Draining, Some(view.time().after(RETRY_AFTER)));
+        let pause = RETRY_AFTER * (1 << self.failed_copies.min(DOUBLINGS_MAX));
+        next.failed_copies += u32::from(self.stops_tasks());
+        (next.phase, next.retry_at) = (Phase::Draining, Some(view.time().after(pause)));
         vec![next.put(view)]
     }
 

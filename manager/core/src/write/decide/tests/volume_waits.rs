@@ -1,0 +1,193 @@
+//! By default, a slot that has had a volume starts on nothing else until an operator asks for that.
+
+use skep_api::{Item, ReportedVolume, TaskState, VolumeReport};
+
+use super::moves::{play, problem_kinds, swarm};
+use super::volumes::{id, place};
+use crate::query::mounts::Mounts;
+use crate::tests::Cluster;
+use crate::{Removal, Resource, admit_abandon, admit_volume_report};
+
+fn after(script: &str) -> Cluster {
+    let mut swarm = swarm("");
+    play(&mut swarm, &format!("default; {script}"));
+    swarm
+}
+
+/// Whether the node of a slot's task is told that the volume must exist.
+fn is_expected(swarm: &Cluster, slot: &str) -> bool {
+    let (view, task) = (swarm.view(), swarm.find(slot));
+    Mounts::of(&view, &task).unwrap().expects("data", task.node.unwrap())
+}
+
+fn cause(swarm: &Cluster) -> String {
+    let mut all = crate::report::problems::list(&swarm.view(), &[], swarm.now).into_iter();
+    all.find(|it| it.kind.starts_with("volume-")).unwrap().cause
+}
+
+fn may_remove(swarm: &Cluster, node: &str, removal: Removal) -> bool {
+    let (view, node) = (swarm.view(), Some(id(swarm, node)));
+    view.needs(Resource::Volume { name: "data", node }).check(removal).is_ok()
+}
+
+#[test]
+fn a_task_waits_for_its_node_until_an_operator_abandons_the_volume() {
+    for script in [
+        "node n3 down; wait 90000",
+        "stop n3; wait 900",
+        "node n3 down; node n3 drain",
+        "node n3 pause; update db env=A=1",
+        "rm node n3 force",
+        "node n3 down; rm db; svc db volume=data",
+        "update db replicas=0; node n3 down; update db replicas=1",
+    ] {
+        let mut swarm = after(script);
+        assert!(place(&swarm, "db.1").starts_with("waiting for volume data on n3"), "{script}");
+        assert_eq!(problem_kinds(&swarm), "unavailable", "{script}");
+        assert!(cause(&swarm).ends_with("`skep volume abandon --node n3 data`"), "{script}");
+        play(&mut swarm, "abandon n3; holds n1 data");
+        assert_eq!(place(&swarm, "db.1"), "n1", "{script}");
+        play(&mut swarm, "node n1 down");
+        assert!(place(&swarm, "db.1").starts_with("waiting"), "{script}: it holds only once");
+    }
+}
+
+#[test]
+fn new_slots_and_those_that_prefer_their_volume_do_not_wait() {
+    for (script, slot) in [
+        ("node n3 down; update db replicas=2", "db.2"),
+        ("node n3 down; svc other volume=data", "other.1"),
+        ("node n3 down; svc all mode=global volume=data", "all.n1"),
+        ("update db label=skep.volume_affinity:preferred; node n3 down", "db.1"),
+        ("compat swarm; node n3 down; wait 10", "db.1"),
+    ] {
+        assert_eq!(after(script).find(slot).status.state, TaskState::Running, "{script}");
+    }
+}
+
+#[test]
+fn a_missing_volume_is_expected_until_it_returns_or_is_abandoned() {
+    for (script, slot) in [
+        ("run", "db.1"),
+        ("update db label=skep.volume_affinity:preferred", "db.1"),
+        ("rm db; svc all mode=global volume=data", "all.n3"),
+    ] {
+        for (end, is_still_expected) in [("holds n3 data", true), ("abandon", false)] {
+            let mut swarm = after(&format!("{script}; loses n3; lead"));
+            assert!(is_expected(&swarm, slot), "{script}");
+            assert_eq!(problem_kinds(&swarm), "missing", "{script}");
+            play(&mut swarm, &format!("{end}; lead"));
+            assert_eq!(is_expected(&swarm, slot), is_still_expected, "{script}; {end}");
+            assert_eq!(problem_kinds(&swarm), "", "{script}; {end}");
+        }
+    }
+    let swarm = after("update db replicas=0; holds n3; update db replicas=1; loses n1");
+    assert_eq!(problem_kinds(&swarm), "missing", "it was lost before its first report");
+    assert!(admit_abandon(&after("run").view(), "data", None).is_err());
+}
+
+#[test]
+fn the_grant_names_a_recorded_volume() {
+    let swarm = after("loses n3");
+    let items = crate::assignments(&swarm.view(), id(&swarm, "n3"));
+    let items = skep_api::ItemDecoder::default().read(crate::diff(&Default::default(), &items)).set;
+    let mut grants = items.into_iter().filter_map(|item| match item {
+        Item::Grant(_, grant) => Some(grant.storage.recorded_volumes.clone()),
+        _ => None,
+    });
+    assert_eq!(grants.next().unwrap(), ["data"]);
+}
+
+#[test]
+fn the_earlier_copy_of_a_missing_volume_is_kept_and_can_be_used() {
+    for rest in ["run", "update db replicas=0", "rm db"] {
+        let mut swarm = after(&format!("move data n1; copy; {rest}"));
+        assert!(may_remove(&swarm, "n3", Removal::Prune), "{rest}");
+        play(&mut swarm, "loses n1");
+        assert!(!may_remove(&swarm, "n3", Removal::Prune), "{rest}");
+        assert_eq!(may_remove(&swarm, "n3", Removal::Named), rest == "rm db", "{rest}");
+    }
+    for to in ["n3", "n1"] {
+        let mut swarm = after("move data n1; copy; loses n1");
+        assert!(cause(&swarm).contains("`skep volume move --replace --from n3 data n3`"));
+        play(&mut swarm, &format!("move --replace --from n3 data {to}; copy"));
+        assert_eq!((place(&swarm, "db.1"), problem_kinds(&swarm)), (to.into(), String::new()));
+    }
+    let swarm = after("loses n3; node n3 drain");
+    assert_eq!(
+        (place(&swarm, "db.1"), problem_kinds(&swarm)),
+        ("n3".into(), "move-failing missing".into())
+    );
+}
+
+#[test]
+fn the_only_data_of_a_resting_service_is_removed_only_by_force() {
+    for (script, needs_force) in [
+        ("update db replicas=0", true),
+        ("rm db; svc job mode=job:1/1 volume=data; state job.0 complete", true),
+        ("rm db; svc new replicas=0 volume=data", true),
+        ("rm db; svc all mode=global volume=data; node n3 drain", true),
+        ("update db replicas=0; move data n1; copy; node n1 down", true),
+        ("update db replicas=0; move data n1; copy", false),
+        ("compat swarm; update db replicas=0", false),
+        ("rm db", false),
+    ] {
+        let swarm = after(script);
+        let outcomes = [Removal::Named, Removal::Forced].map(|it| may_remove(&swarm, "n3", it));
+        assert_eq!(outcomes, [!needs_force, true], "{script}");
+    }
+}
+
+#[test]
+fn a_node_with_more_volumes_than_one_report_holds_has_the_same_rules() {
+    let mut swarm = after("run");
+    let node = id(&swarm, "n3");
+    let others = Vec::from_iter((0..2 * VolumeReport::VOLUMES_MAX).map(|it| format!("a{it}")));
+    let mut send = |names: &[&[String]], removed: &[&str]| {
+        let volumes = names.concat().into_iter().map(|name| ReportedVolume::new(name, 1));
+        let mut report = VolumeReport::new(volumes.collect(), Vec::new());
+        report.removed.extend(removed.iter().map(|it| (*it).to_owned()));
+        for page in report.pages() {
+            swarm.apply(admit_volume_report(&swarm.view(), node, &page).unwrap());
+        }
+        let view = swarm.view();
+        (
+            view.volumes_on(node).len(),
+            view.volume_pages(node).map(|it| it.missing.len()).sum::<usize>(),
+        )
+    };
+    let own = ["data".to_owned(), "last".to_owned()];
+    assert_eq!(send(&[&others, &own], &[]), (3002, 0));
+    assert_eq!(send(&[&others[1..], &own[..1]], &["a0"]), (3000, 1));
+    assert_eq!(send(&[], &[]), (0, 3001));
+    assert_eq!(send(&[&others, &own], &[]), (3002, 0));
+    swarm.run("rm node n3 force");
+    assert_eq!(swarm.view().all_volume_pages().filter(|it| it.0 == node).count(), 0);
+}
+
+#[test]
+fn a_restored_state_waits_while_a_later_copy_is_ambiguous() {
+    let restored = |moves: [u32; 2]| {
+        let mut swarm = after("wait 5");
+        swarm.apply(crate::begin_store_survey(&swarm.view()));
+        for (node, moves) in [("n1", moves[0]), ("n3", moves[1])] {
+            let volume = ReportedVolume { moves, ..ReportedVolume::new("data".to_owned(), 1) };
+            let report = VolumeReport::new(vec![volume], Vec::new());
+            swarm.apply(admit_volume_report(&swarm.view(), id(&swarm, node), &report).unwrap());
+            play(&mut swarm, "wait 1");
+        }
+        swarm
+    };
+    assert_eq!(place(&restored([1, 2]), "db.1"), "n3", "the volume had moved back");
+    for (choice, node) in [("abandon", "n3"), ("move --replace --from n1 data n1; copy", "n1")] {
+        let mut swarm = restored([1, 0]);
+        assert!(place(&swarm, "db.1").contains("whose copy on n1 may be newer"));
+        assert_eq!(problem_kinds(&swarm), "ambiguous");
+        play(&mut swarm, choice);
+        assert_eq!((place(&swarm, "db.1"), problem_kinds(&swarm)), (node.into(), String::new()));
+    }
+    let mut swarm = after("wait 5");
+    swarm.apply(crate::begin_store_survey(&swarm.view()));
+    play(&mut swarm, "holds n1; holds n1 data");
+    assert_eq!(place(&swarm, "db.1"), "n3", "a later volume of that name stops nothing");
+}

@@ -1,0 +1,68 @@
+//! Tells a node whether it may delete its copy of a volume.
+
+use skep_api::{Error, ErrorKind, Pruning, Result};
+use skep_manager_core::{Removal, Resource};
+use skep_wire::pb;
+use tonic::Request;
+
+use super::continuous_backup::BackupService;
+use crate::dispatcher::peer;
+use crate::response::{RpcResult, answer};
+use crate::store_jobs::Job;
+
+impl BackupService {
+    async fn check_removal(&self, request: Request<pb::CheckVolumeRemovalRequest>) -> Result<()> {
+        let (view, node) = (self.control.view(), peer(&request)?.node);
+        let is_prune = skep_wire::records_of(request.metadata())?.get::<Pruning>()?.is_some();
+        let pb::CheckVolumeRemovalRequest { name, force } = request.into_inner();
+        let needs = view.needs(Resource::Volume { name: &name, node: Some(node) });
+        needs.check(Removal::of(is_prune, force))?;
+        view.node(node)
+            .map_or(Ok(()), |node| crate::released::check_unmarked_prune(&needs, node))?;
+        let Some(current) = view.current_copy_of(&name, node).filter(|_| is_prune) else {
+            return Ok(());
+        };
+        // A node's report can be older than the loss of its disk.
+        let mut job = pb::VolumeCheckJob::default();
+        job.present.push(name.clone());
+        let asked =
+            async { self.jobs.begin(current, Job::CheckVolumes(job)).await?.finish().await };
+        asked.await.map(drop).map_err(|error| {
+            let message =
+                format!("the current copy of volume {name} is not confirmed: {}", error.message);
+            Error::new(ErrorKind::FailedPrecondition, message)
+        })
+    }
+}
+
+#[skep_async_impl::async_impl]
+impl pb::volume_removals_server::VolumeRemovals for BackupService {
+    async fn check_volume_removal(
+        &self,
+        request: Request<pb::CheckVolumeRemovalRequest>,
+    ) -> RpcResult<pb::CheckVolumeRemovalResponse> {
+        let checked = Box::pin(self.check_removal(request)).await;
+        answer(checked.map(|()| pb::CheckVolumeRemovalResponse {}))
+    }
+
+    async fn list_own_copies(
+        &self,
+        request: Request<pb::ListEarlierCopiesRequest>,
+    ) -> RpcResult<pb::EarlierCopies> {
+        let view = self.control.view();
+        answer(peer(&request).map(|peer| crate::earlier_copies(&view, Some(peer.node))))
+    }
+
+    async fn list_volume_dependents(
+        &self,
+        request: Request<pb::CheckVolumeRemovalRequest>,
+    ) -> RpcResult<pb::ListDependentsResponse> {
+        let (view, name) = (self.control.view(), &request.get_ref().name);
+        answer(peer(&request).map(|peer| {
+            let mut response = pb::ListDependentsResponse::default();
+            let needs = view.needs(Resource::Volume { name, node: Some(peer.node) });
+            response.dependents = crate::needs::listed(&needs);
+            response
+        }))
+    }
+}
