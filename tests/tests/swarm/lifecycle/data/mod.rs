@@ -1,8 +1,10 @@
-//! Numbered writes to two stacks' volumes, while a random operator reboots, drains, prunes and restores.
+//! Numbered writes to two stacks' volumes, while a random operator reboots, drains, prunes, loses
+//! disks and restores.
 //!
 //! This module has the operations, and [`model`] the promises. Both use only the CLI, the ports and
 //! the nodes' disks, so that `SKEP_BIN` can be a released binary.
 
+mod disks;
 mod model;
 
 use std::process::Command;
@@ -31,6 +33,10 @@ enum Operation {
         is_orderly: bool,
     },
     RestartLeader,
+    /// Starts the task's node without its volumes, which come back or are given up.
+    LoseDisk {
+        is_replaced: bool,
+    },
     /// Drains the task's node, and may crash that node or the leader during the move.
     Drain {
         is_interrupted: bool,
@@ -53,7 +59,7 @@ enum Operation {
 impl Operation {
     fn choose(random: &mut Random, stack: &Stack, seen: &Observed) -> Self {
         let worker = (!random.one_in(3)).then(|| random.pick(&WORKERS));
-        match random.0.below(24) {
+        match random.0.below(27) {
             0..=11 if seen.replicas.is_none() => Self::Deploy(None),
             0..=11 if seen.replicas == Some(0) => Self::Scale(1),
             0..=7 if seen.remedy().is_some() => Self::Resolve,
@@ -67,12 +73,16 @@ impl Operation {
             16..=18 if stack.backup.is_some() => Self::Restore,
             16..=19 => Self::BackUp,
             20 => Self::RestartLeader,
+            21..=23 => Self::LoseDisk { is_replaced: random.one_in(2) },
             _ => Self::Deploy(worker),
         }
     }
 
     fn concerns_one_stack(self) -> bool {
-        !matches!(self, Self::Reboot { .. } | Self::RestartLeader | Self::Drain { .. })
+        !matches!(
+            self,
+            Self::Reboot { .. } | Self::RestartLeader | Self::LoseDisk { .. } | Self::Drain { .. }
+        )
     }
 }
 
@@ -112,9 +122,11 @@ impl World {
         let mut random = Random(IdGen::from_u64(seed));
         let similar = random.pick(&["shop_eu", "shop-live"]);
         let stacks = [("shop", 8080), (similar, 8081)].map(|(name, port)| {
-            let affinity = random.pick(&["preferred", "preferred", "required"]);
+            let affinity = random.pick(&[None, None, Some("preferred"), Some("required")]);
             let volume = random.pick(&["", "", "", r#"name: "{{.Service.Name}}-{{.Task.Slot}}""#]);
-            println!("seed {seed}: {name} has the affinity {affinity} and the volume {{{volume}}}");
+            println!(
+                "seed {seed}: {name} has the affinity {affinity:?} and the volume {{{volume}}}"
+            );
             Stack::new(name, port, affinity, volume)
         });
         let cluster = Cluster::form(1, WORKERS.len())?;
@@ -161,13 +173,17 @@ impl World {
             // A move renames directories while they are read.
             let intact = || stack.check_not_deleted(&writes_on_disks(&self.cluster)?);
             wait_for_within(ABSENCE, "the acknowledged writes on the disks", intact, |()| true)?;
-            let served = || {
-                let seen = stack.observe(&self.cluster)?;
-                stack.check_served(&seen).map(|()| seen)
-            };
-            wait_for_within(PATIENCE, "the newest data or a problem", served, |_| true)
+            self.served(stack)
         };
         Ok([settle(&self.stacks[0])?, settle(&self.stacks[1])?])
+    }
+
+    fn served(&self, stack: &Stack) -> Result<Observed> {
+        let served = || {
+            let seen = stack.observe(&self.cluster)?;
+            stack.check_served(&seen).map(|()| seen)
+        };
+        wait_for_within(PATIENCE, "the newest data or a problem", served, |_| true)
     }
 
     fn perform(
@@ -181,6 +197,7 @@ impl World {
         match operation {
             Operation::Reboot { is_orderly } => self.reboot(index, &node, is_orderly),
             Operation::RestartLeader => self.crash("m1"),
+            Operation::LoseDisk { is_replaced } => self.lose_disk(&node, is_replaced, before),
             Operation::Drain { is_interrupted } => self.drain(&node, is_interrupted),
             Operation::Prune(worker) => self.prune(worker, before),
             Operation::BackUp => self.back_up(before),
@@ -315,10 +332,6 @@ impl World {
         let options = "--key-file key --force -q --detach=false --timeout 60s";
         let succeeded =
             self.attempt(&format!("restore stack {} --to {time} {options}", stack.name))?;
-        if !stack.is_backed_up() {
-            // Only its spec was restored, so it must keep its data.
-            return Ok(());
-        }
         let observe = || stack.observe(&self.cluster);
         let is_restored = |it: &Observed| it.writes.as_ref() == Some(&writes);
         if succeeded {

@@ -21,7 +21,8 @@ pub(super) struct Backup {
 pub(super) struct Stack {
     pub(super) name: &'static str,
     pub(super) port: u16,
-    affinity: &'static str,
+    /// The stated `volume_affinity`.
+    affinity: Option<&'static str>,
     /// The keys of the volume's declaration.
     volume: &'static str,
     sent: Writes,
@@ -49,7 +50,7 @@ impl Stack {
     pub(super) fn new(
         name: &'static str,
         port: u16,
-        affinity: &'static str,
+        affinity: Option<&'static str>,
         volume: &'static str,
     ) -> Self {
         Self {
@@ -63,19 +64,14 @@ impl Stack {
         }
     }
 
-    /// A volume whose name is a template cannot be backed up.
-    pub(super) fn is_backed_up(&self) -> bool {
-        self.volume.is_empty()
-    }
-
     pub(super) fn compose_file(&self, worker: Option<&str>) -> String {
         let Self { port, affinity, volume, .. } = self;
         let constraint =
             worker.map_or("node.role==worker".into(), |it| format!("node.hostname=={it}"));
-        let backup = if self.is_backed_up() { "backup_volumes: [data], " } else { "" };
+        let options = affinity.map(|it| format!("volume_affinity: {it}")).unwrap_or_default();
         let timing = "update_config: {monitor: 1s}, rollback_config: {monitor: 1s}, restart_policy: {delay: 1s}";
         format!(
-            r#"{{volumes: {{data: {{{volume}}}}}, services: {{web: {{image: "web:1", ports: ["{port}:80"], volumes: ["data:/data"], x-skep: {{{backup}volume_affinity: {affinity}}}, deploy: {{{timing}, placement: {{constraints: ["{constraint}"]}}}}}}}}}}"#
+            r#"{{volumes: {{data: {{{volume}}}}}, services: {{web: {{image: "web:1", ports: ["{port}:80"], volumes: ["data:/data"], x-skep: {{{options}}}, deploy: {{{timing}, placement: {{constraints: ["{constraint}"]}}}}}}}}}}"#
         )
     }
 
@@ -137,6 +133,23 @@ impl Stack {
         }
     }
 
+    /// The operator has pruned the copies with these writes while the stack was removed.
+    pub(super) fn destroyed(&mut self, writes: &Writes) {
+        self.pruned(&(&self.owed - writes));
+    }
+
+    /// The operator has given up a lost disk, and the other disks have `left`.
+    pub(super) fn abandoned(&mut self, was_current: bool, left: &Writes) {
+        self.owed.retain(|number| !was_current && left.contains(number));
+    }
+
+    /// Checks that a prune has kept the earlier copies while the current one was missing.
+    pub(super) fn check_spared(&self, before: &Writes, after: &Writes) -> Result<()> {
+        let lost = &(&self.owed & before) - after;
+        ensure!(lost.is_empty(), "{}: a prune took the last copy of {lost:?}", self.name);
+        Ok(())
+    }
+
     pub(super) fn check_not_deleted(&self, on_disks: &Writes) -> Result<()> {
         let lost = &self.owed - on_disks;
         ensure!(lost.is_empty(), "{}: no disk has the acknowledged writes {lost:?}", self.name);
@@ -151,9 +164,11 @@ impl Stack {
             (Some(writes), _) => {
                 let (foreign, missing) = (writes - &self.sent, &self.owed - writes);
                 ensure!(foreign.is_empty(), "{name} has another stack's writes {foreign:?}");
+                // Only a task that merely prefers its volume may leave it behind.
+                let is_listed = self.affinity == Some("preferred") && seen.remedy().is_some();
                 ensure!(
-                    missing.is_empty() || seen.remedy().is_some(),
-                    "{name} lacks the writes {missing:?} on {:?}, without a volume problem",
+                    missing.is_empty() || is_listed,
+                    "{name} runs without the writes {missing:?} on {:?}",
                     seen.node
                 );
             }
@@ -200,7 +215,7 @@ fn parse(text: &str) -> Result<Writes> {
 
 #[test]
 fn each_check_notices_a_broken_promise() {
-    let mut stack = Stack::new("shop", 8080, "preferred", "");
+    let mut stack = Stack::new("shop", 8080, Some("preferred"), "");
     [(1, true), (2, true), (3, false)].into_iter().for_each(|(it, ack)| stack.sent(it, ack));
     assert!(stack.check_not_deleted(&[1, 2].into()).is_ok());
     assert!(stack.check_not_deleted(&[1, 3].into()).is_err());
@@ -221,4 +236,8 @@ fn each_check_notices_a_broken_promise() {
         assert!(stack.check_served(&broken).is_err(), "{broken:?}");
     }
     assert!(serving(&[1, 2]).check_unchanged(&serving(&[1])).is_err());
+    assert!(stack.check_spared(&[1].into(), &[1].into()).is_ok());
+    assert!(stack.check_spared(&[1].into(), &[].into()).is_err());
+    stack.affinity = None;
+    assert!(stack.check_served(&listed("volume-left-behind")).is_err());
 }
