@@ -14,6 +14,7 @@ mod axum;
 mod cluster;
 pub(crate) mod crates;
 mod delta;
+pub(crate) mod drain;
 pub(crate) mod edge;
 pub(crate) mod editors;
 mod etcd;

@@ -43,6 +43,7 @@ cargo xtask TASK
   bench            one node's memory, times and size, then `bench apps`, `crates`, `peer`, `fleet` and `mesh`
   bench --quick    only the first of these, without idling for a minute
   bench exec       only the time of `skep exec` on a node that has the shell
+  bench drain      the leader's CPU time for a drain of 50 and of 500 volumes
   bench apps       waiting handlers, SQL, recompilation, request rates and size, with their goals;
                    [--quick] [waiting] [sql] [python] [requests] [sources] [axum] [go] [size] [scale]
   bench crates     the bytes of each crate in the binary
@@ -174,6 +175,7 @@ fn benchmark(args: &[&str]) -> Option<anyhow::Result<()>> {
         ["exec"] => bench::exec(),
         ["core"] => bench::core(),
         ["crates"] => bench::crates::run(),
+        ["drain"] => bench::drain::run(),
         ["sandbox"] => bench::sandbox(),
         ["routes"] => bench::routes::run("4"),
         ["routes", "--seconds", seconds] => bench::routes::run(seconds),
