@@ -135,7 +135,7 @@ async function told() {
 async function rotate(kind, name, next, fill) {
   await desk.getByRole("link", { name: kind }).click();
   await desk.getByRole("button", { name, exact: true }).click();
-  const row = desk.locator("tr.below").last();
+  const row = desk.locator("tr.below", { hasText: `rotate ${name} FILE` });
   await fill(row);
   await look(desk, `rotate-${next}`);
   await row.getByRole("button", { name: "Rotate" }).click();

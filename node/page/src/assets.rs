@@ -91,6 +91,7 @@ const ASSETS: &[Asset] = &[
     ("/tenants.js", SCRIPT, include_str!("../web/tenants.js")),
     ("/upload.js", SCRIPT, include_str!("../web/upload.js")),
     ("/logs.js", SCRIPT, include_str!("../web/logs.js")),
+    ("/base64.js", SCRIPT, include_str!("../web/base64.js")),
     ("/confirm.js", SCRIPT, include_str!("../web/confirm.js")),
     ("/stream.js", SCRIPT, include_str!("../web/stream.js")),
     ("/navigation.js", SCRIPT, include_str!("../web/navigation.js")),

@@ -6,8 +6,10 @@ use std::io;
 
 use axum::Json;
 use axum::extract::State;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
-use skep_api::{Error, Result, Tenant};
+use skep_api::{Error, Result, Tenant, excerpt};
 use skep_compose::{Conversion, Options, ReadFile, SourceFile};
 use skep_wire::{from_status, pb};
 
@@ -22,7 +24,7 @@ pub(crate) struct Deploy {
     /// The stack's name; may be empty if the file has one.
     stack: String,
     compose: String,
-    /// Other dropped files by name: env files, configs.
+    /// Other dropped files by name, in Base64: env files, configs and secrets.
     #[serde(default)]
     files: BTreeMap<String, String>,
     then: Then,
@@ -51,12 +53,22 @@ struct Action {
     changes: Vec<String>,
 }
 
-struct Files(BTreeMap<String, String>);
+struct Files(BTreeMap<String, Vec<u8>>);
+
+impl Files {
+    fn decode(encoded: BTreeMap<String, String>) -> Result<Self> {
+        let decode = |(name, text): (String, String)| match STANDARD.decode(text) {
+            Ok(bytes) => Ok((name, bytes)),
+            Err(_) => Err(Error::invalid(format!("the file {:?} is not Base64", excerpt(&name)))),
+        };
+        encoded.into_iter().map(decode).collect::<Result<_>>().map(Self)
+    }
+}
 
 impl ReadFile for Files {
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {
         let found = self.0.get(path.trim_start_matches(DIRECTORY));
-        found.map(|text| text.clone().into_bytes()).ok_or_else(|| io::ErrorKind::NotFound.into())
+        found.cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 }
 
@@ -115,7 +127,7 @@ fn request(
     env: BTreeMap<String, String>,
 ) -> Result<(pb::DeployExpiringStackRequest, Vec<String>)> {
     let Deploy { stack, compose, files, then } = deploy;
-    let files = Files(files);
+    let files = Files::decode(files)?;
     let source = SourceFile { name: "compose.yml", text: &compose };
     let options = Options { env, working_dir: DIRECTORY.to_owned(), ..Options::default() };
     let mut loaded = skep_compose::load(&[source], &options, &files)?;
@@ -154,8 +166,12 @@ mod tests {
     const COMPOSE: &str = "services:\n  web:\n    image: web:${TAG:-1}\n    configs: [motd]\n\
                            configs:\n  motd:\n    file: ./motd.txt\n";
 
-    fn asked(stack: &str, compose: &str, files: &[(&str, &str)]) -> Result<pb::DeployStackRequest> {
-        let files = files.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned()));
+    fn asked(
+        stack: &str,
+        compose: &str,
+        files: &[(&str, &[u8])],
+    ) -> Result<pb::DeployStackRequest> {
+        let files = files.iter().map(|(name, data)| ((*name).to_owned(), STANDARD.encode(data)));
         let deploy = Deploy {
             stack: stack.to_owned(),
             compose: compose.to_owned(),
@@ -167,9 +183,9 @@ mod tests {
 
     #[test]
     fn a_stack_has_what_came_with_its_file_and_nothing_of_the_manager() {
-        let files = [("motd.txt", "hello"), (".env", "TAG=2")];
+        let files = [("motd.txt", &b"\xff\xfe\0\x89"[..]), (".env", b"\xff\xfeT\0A\0G\0=\x002\0")];
         let request = asked("greet", COMPOSE, &files).expect("a stack");
-        assert_eq!(request.configs[0].data, b"hello");
+        assert_eq!(request.configs[0].data, files[0].1);
         let component = request.services[0].task.clone().and_then(|task| task.component);
         assert_eq!(component.map(|component| component.image).as_deref(), Some("web:2"));
         assert!(request.dry_run);

@@ -35,7 +35,7 @@ export function imageAct(service, changed) {
 }
 
 /** Another content for a config or a secret, in all services that use it: a file, or what is typed over `text`, which
- * is null if no field can show it. What is typed is in the field alone, and gone from there once it is done. */
+ * is null if no field can show it. A typed secret is in the field alone, and gone from there once it is done. */
 export function rotateAct(kind, name, text) {
   const field = { name: "text", class: kind, autocomplete: "off", autocapitalize: "none", spellcheck: "false" };
   return act({
@@ -44,7 +44,12 @@ export function rotateAct(kind, name, text) {
     label: "Rotate",
     command: `skep ${kind.slice(0, -1)} rotate ${name} FILE`,
     send: ({ elements }) => post(`/api/rotate/${kind}/${name}`, elements.file.files[0] ?? new Blob([elements.text?.value ?? ""])),
-    done: (form) => form.reset(),
+    done: (form) => {
+      // The list has the new version only later, and the next edit must start from it.
+      const { text, file } = form.elements;
+      if (kind === "configs" && text && file.files.length === 0) text.firstChild.data = text.value;
+      form.reset();
+    },
   },
   text != null && h("label", null, text ? "Content" : "New content", h("textarea", { ...field, rows: text.split("\n", 20).length + 1 }, text)),
   h("label", null, text == null ? "A file with the new content" : "Or a file", h("input", { type: "file", name: "file" })),

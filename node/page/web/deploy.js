@@ -1,6 +1,7 @@
 // A stack from a compose file: pasted, chosen or dropped; what would change is shown first.
 
 import { post, say } from "./ask.js";
+import { base64Of } from "./base64.js";
 import { h } from "./dom.js";
 import { link } from "./swarm.js";
 
@@ -13,6 +14,8 @@ const SAMPLE = `services:
 
 const form = { stack: "", compose: "", files: {}, told: null, refused: null, busy: false };
 let changed = () => {};
+/** Counts the changes of the form. A response holds only for the form that was sent. */
+let edits = 0;
 
 /** The title and content of `#/deploy`. */
 export function deploy(show) {
@@ -49,30 +52,66 @@ function differences({ actions, warnings }) {
 
 const set = (field) => ({ target }) => {
   form[field] = target.value;
+  edited();
+};
+
+function edited() {
+  edits++;
   form.told = form.refused = null;
   changed();
-};
+}
 
 async function submit(event) {
   event.preventDefault();
-  const { stack, compose, files, told } = form;
+  if (form.busy) return;
+  const shown = form.told;
   form.busy = true;
   form.refused = null;
   changed();
   try {
-    const done = await post("/api/deploy", { stack: stack || (link.stack ?? ""), compose, files, then: told ? "deploy" : "tell" });
-    if (told) {
-      Object.assign(form, { stack: "", compose: "", files: {}, told: null });
-      say([`${done.stack} is deployed`, ...done.warnings].join("\n"));
-      location.hash = "#/";
+    // The swarm may have changed since the preview, too.
+    const { told, request } = await preview();
+    if (shown && form.told === shown && JSON.stringify(told.actions) === JSON.stringify(shown.actions)) {
+      await send(request);
     } else {
-      form.told = done;
+      if (shown) form.refused = "The planned changes are not those that were shown, so nothing is deployed yet.";
+      form.told = told;
     }
   } catch (error) {
     form.refused = error.message;
   }
   form.busy = false;
   changed();
+}
+
+/**
+ * Asks what the form would change, again if it is edited meanwhile.
+ * @returns {Promise<{told: {actions: object[]}, request: object}>}
+ */
+async function preview() {
+  for (;;) {
+    const sent = edits;
+    const request = { stack: form.stack || (link.stack ?? ""), compose: form.compose, files: { ...form.files } };
+    try {
+      const told = await post("/api/deploy", { ...request, then: "tell" });
+      if (sent === edits) return { told, request };
+    } catch (error) {
+      if (sent === edits) throw error;
+    }
+  }
+}
+
+/**
+ * Deploys, and empties the form unless it was edited meanwhile.
+ * @param {object} request
+ */
+async function send(request) {
+  const sent = edits;
+  const done = await post("/api/deploy", { ...request, then: "deploy" });
+  say([`${done.stack} is deployed`, ...done.warnings].join("\n"));
+  if (sent !== edits) return;
+  Object.assign(form, { stack: "", compose: "", files: {}, told: null });
+  location.hash = "#/";
 }
 
 /**
@@ -83,17 +122,26 @@ async function submit(event) {
 async function decode(file) {
   const bytes = new Uint8Array(await file.arrayBuffer());
   const encoding = { 0xfffe: "utf-16le", 0xfeff: "utf-16be" }[(bytes[0] << 8) | bytes[1]];
-  return new TextDecoder(encoding).decode(bytes);
+  try {
+    return new TextDecoder(encoding, { fatal: true }).decode(bytes);
+  } catch {
+    throw new Error(`${file.name} is not UTF-8 or UTF-16 text – save it as UTF-8`);
+  }
 }
 
-/** Takes files: the first that is YAML is the compose file, the others are what it may name. */
+/** Takes files: the first that is YAML is the compose file. It may name the others, which keep their bytes. */
 async function take(list) {
-  const texts = await Promise.all([...list].map(async (file) => [file.name, await decode(file)]));
-  const compose = texts.find(([name]) => /\.ya?ml$/i.test(name));
-  if (compose) form.compose = compose[1];
-  for (const [name, text] of texts) if (name !== compose?.[0]) form.files[name] = text;
-  form.told = form.refused = null;
-  changed();
+  const files = [...list];
+  const compose = files.find(({ name }) => /\.ya?ml$/i.test(name));
+  try {
+    const others = await Promise.all(files.filter((file) => file !== compose).map(async (file) => [file.name, await base64Of(file)]));
+    if (compose) form.compose = await decode(compose);
+    Object.assign(form.files, Object.fromEntries(others));
+    edited();
+  } catch (error) {
+    form.refused = error.message;
+    changed();
+  }
 }
 
 window.addEventListener("dragover", (event) => event.preventDefault());

@@ -75,6 +75,11 @@ export function removeButton(kind, name, { ids = [name], whole = ids[0], next } 
   const [role, text] = KINDS[kind];
   const verb = kind === "token" ? "Revoke" : "Remove";
   const remove = async () => {
+    // A refusal of a later name must not find the earlier ones removed.
+    /** @type {Need[][]} */
+    const needs = ids.length > 1 ? await Promise.all([whole, ...ids].map((id) => get(needsPath(kind, id)))) : [];
+    const obstacle = needs.flat().find((need) => need.blocks);
+    if (obstacle) throw new Error(`${kind} ${name} is needed by ${obstacle.text} – update or remove that first`);
     const warnings = [];
     for (const id of ids) warnings.push(...(await post("/api/act", { act: "remove", kind, name: id })).warnings);
     return { warnings };

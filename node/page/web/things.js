@@ -10,7 +10,7 @@ import { link, may, sorted, swarm } from "./swarm.js";
 import { table } from "./table.js";
 import { bytes } from "./words.js";
 
-/** @typedef {{name: string, created: number, size: number, text: string, whole: boolean}} File */
+/** @typedef {{name: string, first?: string, stack?: string, created: number, size: number, text: string, whole: boolean}} File */
 /** @typedef {{name: string, created: number, size: number, kind: string, digest: string, tags: string[], imports: string[], shared: boolean}} Image */
 /** @typedef {(changed: () => void) => [string, unknown]} Page */
 
@@ -82,6 +82,15 @@ function needs(kind, name, changed) {
 }
 
 /**
+ * @param {File[]} configs
+ * @param {File} config
+ */
+function newestVersion(configs, config) {
+  const versions = configs.filter(({ first, stack }) => first === config.first && stack === config.stack);
+  return versions.reduce((newest, each) => (each.created > newest.created ? each : newest), config);
+}
+
+/**
  * @param {"configs" | "secrets"} kind
  * @param {() => void} changed
  * @returns {[string, unknown]}
@@ -100,10 +109,16 @@ function files(kind, changed) {
   /** @param {File} row */
   const services = ({ name }) => users.get(name) ?? [];
   /** @param {File} row */
-  const below = ({ name, text, whole }) => isOpen(name) && h("div", { class: "details" },
-    needs(one, name, changed),
-    kind === "configs" && !(whole && may("config")) && h("pre", { tabindex: 0 }, text),
-    may("config") && rotateAct(kind, name, kind === "secrets" ? "" : whole ? text : null));
+  const below = (row) => {
+    if (!isOpen(row.name)) return false;
+    // A rotation replaces the newest version, whichever one names it.
+    const newest = kind === "configs" ? newestVersion(rows, row) : row;
+    return h("div", { class: "details" },
+      needs(one, row.name, changed),
+      kind === "configs" && !(newest === row && row.whole && may("config")) && h("pre", { tabindex: 0 }, row.text),
+      may("config") && newest !== row && h("p", { key: "newest", class: "soft" }, `A rotation starts from the newest version, ${newest.name}.`),
+      may("config") && rotateAct(kind, row.name, kind === "secrets" ? "" : newest.whole ? newest.text : null));
+  };
   /** @type {import("./table.js").Table<File>["columns"]} */
   const columns = [
     { title: "Name", value: (row) => row.name, cell: ({ name }) => opener(name, name, changed) },

@@ -150,6 +150,24 @@ fn tenants_and_routes_are_used_in_a_browser() -> Result<()> {
 }
 
 #[test]
+fn the_browser_changes_only_what_its_user_has_chosen_and_seen() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    for tag in ["a:1", "b:1", "files:1"] {
+        daemon.load("files", tag)?;
+    }
+    for tag in ["unused:1", "unused:2"] {
+        daemon.load("exit-code", tag)?;
+    }
+    let mut browser = Command::new("node");
+    browser
+        .arg(repository().join("tests/browser/contents.mjs"))
+        .env("PACKAGES", repository().join("target/browser"))
+        .env("SKEP", binary()?)
+        .env("SKEP_HOST", daemon.host());
+    daemon.run_within(&mut browser, LIMIT)?.ok().map(drop)
+}
+
+#[test]
 fn only_a_user_with_a_code_sees_the_swarm_and_other_sites_get_nothing() -> Result<()> {
     let daemon = Daemon::start()?;
     let refused = daemon.skep(&["ui"])?.refused()?;

@@ -1,6 +1,7 @@
 // A service's sources, their draft, and what became of the last save.
 
 import { post, say } from "../ask.js";
+import { base64Of } from "../base64.js";
 import { confirmed } from "../confirm.js";
 import { download } from "../download.js";
 import { get, poll } from "../poll.js";
@@ -249,14 +250,4 @@ async function textOf(file) {
   const data = await file.arrayBuffer();
   const text = attempt(() => new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(data));
   return file.size > TEXT_BYTES_MAX || text?.includes("\0") ? null : text;
-}
-
-/** @param {File} file @returns {Promise<string>} */
-function base64Of(file) {
-  return new Promise((resolve, reject) => {
-    const reader = new FileReader();
-    reader.onload = () => resolve(String(reader.result).replace(/^.*,/, ""));
-    reader.onerror = () => reject(reader.error);
-    reader.readAsDataURL(file);
-  });
 }
