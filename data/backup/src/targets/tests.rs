@@ -151,6 +151,48 @@ async fn each_step_of_an_upload_survives_a_transient_failure() {
 }
 
 #[tokio::test]
+async fn only_the_uploads_that_a_task_has_marked_are_aborted() {
+    let objects = |target: Target| match target.0 {
+        Backend::Bucket(bucket) => Objects(bucket, "tmp"),
+        Backend::Directory(_) => unreachable!(),
+    };
+    let lines = |requests: &Mutex<Vec<String>>| {
+        Vec::from_iter(requests.lock().iter().map(|it| it.split('?').next().unwrap().to_owned()))
+    };
+    let ok = |body: &str| ("200 OK\r\netag: a", body.to_owned());
+    let created =
+        "<InitiateMultipartUploadResult><UploadId>own</UploadId></InitiateMultipartUploadResult>";
+    let responses = [created, "", "", "", "<CompleteMultipartUploadResult/>", ""];
+    let (target, requests) = bucket(responses.map(ok).into()).await;
+    let mut writer = objects(target).replace("a");
+    writer.write(&vec![0; 9 << 20]).await.unwrap();
+    writer.finish().await.unwrap();
+    let sent = lines(&requests);
+    let marker = sent[1].strip_prefix("PUT /backups/").unwrap();
+    assert!(marker.starts_with("prod/tmp/") && sent[5] == format!("DELETE /backups/{marker}"));
+
+    let old = "2020-01-01T00:00:00.000Z";
+    let left =
+        format!("<Contents><Key>{marker}</Key><LastModified>{old}</LastModified></Contents>");
+    let uploads = ["foreign", "own"].map(|id| {
+        format!("<Upload><Key>prod/a</Key><UploadId>{id}</UploadId><Initiated>{old}</Initiated>")
+    });
+    let responses = vec![
+        ok(&format!("<ListBucketResult>{left}</ListBucketResult>")),
+        ok(&format!(
+            "<ListMultipartUploadsResult>{}</ListMultipartUploadsResult>",
+            uploads.concat()
+        )),
+        ok(""),
+        ok(""),
+    ];
+    let (target, requests) = bucket(responses).await;
+    objects(target).delete_abandoned(skep_api::Time::from_secs(1_700_000_000)).await.unwrap();
+    assert!(requests.lock()[2].contains("uploadId=own"), "{requests:?}");
+    assert_eq!(lines(&requests)[2..], ["DELETE /backups/prod/a", sent[5].as_str()]);
+}
+
+#[tokio::test]
 async fn a_cut_download_resumes_unless_the_object_has_changed() {
     for (head, rest, is_whole) in [
         ("206 Partial Content\r\netag: a\r\ncontent-range: bytes 2-3/4", "cd", true),

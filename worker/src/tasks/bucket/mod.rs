@@ -28,7 +28,7 @@ const MARKERS: &str = ".skep-containers";
 const BUFFERED_BYTES_MAX: u64 = 256 << 20;
 /// MinIO lists `a/b` only once `a` is deleted, so each part of a name can need another listing.
 const CLEARINGS_MAX: usize = 65;
-/// An older upload counts as abandoned. It may be another replica's or another program's, so this is
+/// An older upload counts as abandoned. It may be another replica's, so this is
 /// long. It also exceeds the error of any clock whose signatures the server accepts.
 const UPLOAD_AGE_MAX: Duration = Duration::from_secs(7 * 86_400);
 const CLEANUP_PERIOD: Duration = Duration::from_secs(86_400);
@@ -69,7 +69,8 @@ pub(super) fn open(
         || Error::internal(format!("the secret for `{path}` is missing from the assignment"));
     let credentials = Credentials::parse(secret.ok_or_else(missing)?.expose())?;
     let location = Location::parse(&option.bucket, &option.endpoint, &option.region)?;
-    let objects = Objects::open(&location, &credentials, client::sender(plan, grant))?;
+    let objects =
+        Objects::open(&location, &credentials, BlobKey::UPLOADS, client::sender(plan, grant))?;
     let kib = match plan.grant.limits.memory.0 {
         0 => BUFFERED_BYTES_MAX,
         limit => limit.min(BUFFERED_BYTES_MAX),
@@ -88,8 +89,7 @@ impl Bucket {
         let cutoff = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(UPLOAD_AGE_MAX);
         let (objects, log) = (self.objects.clone(), self.log.clone());
         last.insert((Instant::now(), JoinSet::new())).1.spawn(async move {
-            let deleted =
-                objects.delete_abandoned(BlobKey::UPLOADS, Time::ZERO.after(cutoff)).await;
+            let deleted = objects.delete_abandoned(Time::ZERO.after(cutoff)).await;
             if let Err(why) = deleted.map_err(Objects::explain) {
                 let line = format!("skep: cannot delete abandoned uploads: {why}");
                 log.line(OutputStream::Stderr, line.as_bytes());
@@ -189,7 +189,7 @@ impl Blobs for Bucket {
     async fn create(&self, key: Option<BlobKey>) -> BlobResult<Box<dyn BlobWriter>> {
         let object = match key {
             Some(key) => self.objects.replace(key.path()),
-            None => self.objects.unnamed(BlobKey::UPLOADS).map_err(Objects::explain)?,
+            None => self.objects.unnamed().map_err(Objects::explain)?,
         };
         Ok(Box::new(Writer { bucket: self.clone(), object, buffered: None }))
     }

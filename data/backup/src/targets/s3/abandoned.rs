@@ -1,6 +1,9 @@
 //! Deletes what the uploads of a crashed node have left in a bucket.
 //!
+//! A listing does not tell which program began an upload, so each of Skep's has a [`marker`].
 //! Each call reads one page of each listing, which has up to 1,000 entries.
+
+use std::collections::BTreeSet;
 
 use reqwest::Method;
 use rusty_s3::S3Action;
@@ -8,6 +11,8 @@ use skep_api::{Result, Time};
 
 use super::request::Request;
 use super::{Bucket, Depth};
+
+const MARKER_SUFFIX: &str = ".multipart";
 
 /// The escapes that servers use in a key. That of `&` must be the last.
 const ENTITIES: [(&str, &str); 7] = [
@@ -21,20 +26,31 @@ const ENTITIES: [(&str, &str); 7] = [
 ];
 
 impl Bucket {
-    /// Deletes the objects in `directory` that were written before `cutoff`.
+    /// Deletes the objects in `directory` that were written before `cutoff`, after aborting the
+    /// uploads that they mark.
     pub(super) async fn delete_before(&self, directory: &str, cutoff: Time) -> Result<()> {
-        let prefix = self.key(&format!("{directory}/"));
+        let (prefix, mut names) = (self.key(&format!("{directory}/")), BTreeSet::new());
         for object in self.page(self.address().await?, &prefix, Depth::All, None).await?.contents {
             let date = object.last_modified.unwrap_or_default();
             if is_abandoned(&object.key, &date, &prefix, cutoff) {
-                self.delete(&object.key[self.prefix.len()..]).await?;
+                names.insert(object.key[self.prefix.len()..].to_owned());
             }
         }
-        Ok(())
+        if names.is_empty() {
+            return Ok(());
+        }
+        let is_own = |key: &str, id: &str| names.contains(&marker(directory, key, id));
+        let aborted = Box::pin(self.abort_before(cutoff, is_own)).await;
+        // A marker stays for the next attempt.
+        let is_marker = |name: &str| name.ends_with(MARKER_SUFFIX);
+        for name in names.iter().filter(|name| aborted.is_ok() || !is_marker(name)) {
+            self.delete(name).await?;
+        }
+        aborted
     }
 
-    /// Aborts the multipart uploads that began before `cutoff`.
-    pub(super) async fn abort_before(&self, cutoff: Time) -> Result<()> {
+    /// Aborts the multipart uploads that began before `cutoff`, if `is_own` accepts their key and ID.
+    async fn abort_before(&self, cutoff: Time, is_own: impl Fn(&str, &str) -> bool) -> Result<()> {
         let (address, login) = (self.address().await?, Some(&self.credentials));
         // The library lacks `ListMultipartUploads`, which differs from this only in its query.
         let mut action = address.list_objects_v2(login);
@@ -43,7 +59,9 @@ impl Bucket {
         action.with_prefix(self.prefix.clone());
         let request = Request::new(Method::GET, action);
         let listing = request.document(&self.client, "ListMultipartUploadsResult").await?;
-        for (key, id) in abandoned_uploads(&self.accept(listing)?, &self.prefix, cutoff) {
+        let mut uploads = abandoned_uploads(&self.accept(listing)?, &self.prefix, cutoff);
+        uploads.retain(|(key, id)| is_own(key, id));
+        for (key, id) in uploads {
             let action = address.abort_multipart_upload(login, &key, &id);
             match Request::new(Method::DELETE, action).send(&self.client).await? {
                 // Another replica was faster.
@@ -53,6 +71,12 @@ impl Bucket {
         }
         Ok(())
     }
+}
+
+/// The name of the empty object in `directory` that exists during the upload with this key and ID.
+pub(super) fn marker(directory: &str, key: &str, id: &str) -> String {
+    let hash = xxhash_rust::xxh3::xxh3_128(format!("{key}\0{id}").as_bytes());
+    format!("{directory}/{hash:032x}{MARKER_SUFFIX}")
 }
 
 /// The key and the ID of each.

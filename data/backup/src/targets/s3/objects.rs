@@ -15,17 +15,23 @@ use crate::targets::{ObjectStream, ObjectWriter, Upload, random_name, too_many_n
 /// An open bucket. The caller checks names: a part `..` would leave the prefix.
 #[doc(hidden)]
 #[derive(Clone)]
-pub struct Objects(Arc<Bucket>);
+pub struct Objects(pub(in crate::targets) Arc<Bucket>, pub(in crate::targets) &'static str);
 
 /// Deletes an object when dropped.
 struct Temporary(Objects, String);
 
 impl Objects {
-    pub fn open(location: &Location, credentials: &Credentials, send: SendRequest) -> Result<Self> {
+    /// `scratch` is the directory for the objects that exist only during an upload.
+    pub fn open(
+        location: &Location,
+        credentials: &Credentials,
+        scratch: &'static str,
+        send: SendRequest,
+    ) -> Result<Self> {
         let Kind::Bucket(address) = &location.kind else {
             return Err(Error::invalid("a bucket's address must begin with `s3://`"));
         };
-        Ok(Self(Arc::new(Bucket::over(Transport::Caller(send), address, credentials)?)))
+        Ok(Self(Arc::new(Bucket::over(Transport::Caller(send), address, credentials)?), scratch))
     }
 
     /// Rewords an error of the client, which speaks of backups and their flags.
@@ -76,13 +82,14 @@ impl Objects {
 
     /// Starts an object that replaces any of this name.
     pub fn replace(&self, name: &str) -> ObjectWriter {
-        let upload = Upload::Bucket(upload::Upload::new(self.0.clone(), name));
-        ObjectWriter { buffer: Vec::new(), upload, replaces: true }
+        let mut upload = upload::Upload::new(self.0.clone(), name);
+        upload.marked_in = Some(self.1);
+        ObjectWriter { buffer: Vec::new(), upload: Upload::Bucket(upload), replaces: true }
     }
 
-    /// Starts an object in `directory` that gets its name from [`Self::finish_as`].
-    pub fn unnamed(&self, directory: &str) -> Result<ObjectWriter> {
-        Ok(self.replace(&format!("{directory}/{}", random_name()?)))
+    /// Starts an object that gets its name from [`Self::finish_as`].
+    pub fn unnamed(&self) -> Result<ObjectWriter> {
+        Ok(self.replace(&format!("{}/{}", self.1, random_name()?)))
     }
 
     /// S3 cannot rename, so an object whose parts were sent under another name is copied.
@@ -101,11 +108,9 @@ impl Objects {
         Box::pin(writer.finish()).await
     }
 
-    /// Deletes the unfinished uploads, and the [unnamed](Self::unnamed) objects in `directory`, from
-    /// before `cutoff`.
-    pub async fn delete_abandoned(&self, directory: &str, cutoff: Time) -> Result<()> {
-        Box::pin(self.0.delete_before(directory, cutoff)).await?;
-        Box::pin(self.0.abort_before(cutoff)).await
+    /// Deletes Skep's unfinished uploads and [unnamed](Self::unnamed) objects from before `cutoff`.
+    pub async fn delete_abandoned(&self, cutoff: Time) -> Result<()> {
+        Box::pin(self.0.delete_before(self.1, cutoff)).await
     }
 
     /// Deletes an object, if it exists.

@@ -24,13 +24,22 @@ pub(in crate::targets) struct Upload {
     name: String,
     /// The ID of the unfinished multipart upload.
     id: Option<String>,
+    /// The directory for its [marker](super::abandoned), if other programs may upload beside it.
+    pub(super) marked_in: Option<&'static str>,
     etags: Vec<String>,
     bytes: u64,
 }
 
 impl Upload {
     pub(in crate::targets) fn new(bucket: Arc<Bucket>, name: &str) -> Self {
-        Self { bucket, name: name.to_owned(), id: None, etags: Vec::new(), bytes: 0 }
+        Self {
+            bucket,
+            name: name.to_owned(),
+            id: None,
+            marked_in: None,
+            etags: Vec::new(),
+            bytes: 0,
+        }
     }
 
     /// Changes the object's name. Once a part has been sent, it fails with the name that stays.
@@ -59,6 +68,13 @@ impl Upload {
             let document = request.document(&this.client, "InitiateMultipartUploadResult").await?;
             let created = CreateMultipartUpload::parse_response(&this.accept(document)?);
             self.id = Some(created.map_err(|_| unreadable("an upload ID"))?.upload_id().to_owned());
+            if let Some(marker) = self.marker() {
+                let key = this.key(&marker);
+                let action = address.put_object(login, &key);
+                // Without it, only a crash's parts stay. The credentials may not cover its directory.
+                let _ =
+                    this.call(Request::with(Method::PUT, action, Vec::new(), Bytes::new())).await;
+            }
         }
         self.bytes += part.len() as u64;
         let (id, number) = (self.id.as_deref().unwrap_or_default(), self.etags.len() as u16 + 1);
@@ -88,8 +104,18 @@ impl Upload {
         if !is_complete {
             return Err(unavailable(format!("it did not complete the upload of {}", self.name)));
         }
+        let marker = self.marker();
         self.id = None;
+        if let Some(marker) = marker {
+            // Otherwise it is deleted as abandoned.
+            let _ = this.delete(&marker).await;
+        }
         Ok(())
+    }
+
+    fn marker(&self) -> Option<String> {
+        let key = self.bucket.key(&self.name);
+        Some(super::abandoned::marker(self.marked_in?, &key, self.id.as_deref()?))
     }
 
     /// The request that joins the parts.
@@ -140,6 +166,7 @@ impl Upload {
 
 impl Drop for Upload {
     fn drop(&mut self) {
+        let marker = self.marker();
         let (Some(id), Ok(tokio)) = (self.id.take(), tokio::runtime::Handle::try_current()) else {
             return;
         };
@@ -148,7 +175,11 @@ impl Drop for Upload {
         tokio.spawn(async move {
             let action =
                 this.address().await?.abort_multipart_upload(Some(&this.credentials), &key, &id);
-            this.call(Request::new(Method::DELETE, action)).await.map(drop)
+            this.call(Request::new(Method::DELETE, action)).await?;
+            match marker {
+                Some(marker) => this.delete(&marker).await,
+                None => Ok(()),
+            }
         });
     }
 }
