@@ -267,6 +267,10 @@ fn damaged_and_missing_files_are_reported_and_a_directory_can_be_imported() -> R
     let saved = skep(&daemon, "store export --no-check copy/default -o copy.db")?;
     assert!(saved.code == 0 && saved.stderr.contains("warning"), "{saved:?}");
 
+    // Before any command has listed the stores again.
+    fs::remove_file(directory.join("sqlite.db"))?;
+    let problems = || Ok(skep(&daemon, "problems")?.stdout);
+    wait_for("the problem", problems, |text| text.contains("its files are missing"))?;
     fs::remove_file(copy.join("key-value.db"))?;
     assert_eq!(status()?, "Missing\n");
     assert!(skep(&daemon, "system df -v")?.ok()?.contains("Missing"));

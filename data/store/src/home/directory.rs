@@ -17,7 +17,7 @@ use skep_data_core::IdentityFile;
 use skep_durable::PRIVATE;
 use skep_wire::pb;
 
-use crate::sqlite::{KEY_VALUE_FILE, SQL_FILE, existing};
+use crate::sqlite::is_incomplete;
 
 const IDENTITY_FILE: &str = "store.json";
 const DISK_KEY_FILE: &str = "stores.key";
@@ -171,9 +171,7 @@ impl Root {
             swarm: file.identity.swarm.clone(),
             tenant: file.identity.tenant.clone(),
             disk_bytes: files.map(|file| file.len()).fold(0, u64::saturating_add),
-            incomplete: [KEY_VALUE_FILE, SQL_FILE]
-                .iter()
-                .any(|it| existing(&directory, it).is_err()),
+            incomplete: is_incomplete(&directory),
             fence: file.fence.map(encode_successor),
             earlier_ids: file.earlier_ids.iter().map(ToString::to_string).collect(),
             ..Default::default()

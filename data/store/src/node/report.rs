@@ -3,16 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_api::{Id, StoreRecord};
 use skep_runtime::StoreResult;
 use skep_wire::{from_status, is_unknown_or_denied};
 use tonic::Code;
 
 use super::NodeStores;
 use crate::call::failed;
+use crate::sqlite::is_incomplete;
 
 /// The first and the longest pause before an unsettled report is repeated.
 const RETRY_MIN: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(10);
+/// How often the files of the hosted stores are looked for. Nothing else tells of a deleted one.
+const FILES_CHECK_PERIOD: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reported {
@@ -27,7 +31,7 @@ impl NodeStores {
     /// Reports now and after each change, for as long as it is polled. Runs once per session.
     pub async fn keep_reporting(self: Arc<Self>) {
         let mut changed = self.catalog.changed.subscribe();
-        let mut pause = RETRY_MIN;
+        let (mut pause, mut lost) = (RETRY_MIN, Vec::new());
         // First, because after a restore the node's own report lets stores be created.
         while !Box::pin(self.replicas.report_copy()).await {
             tokio::time::sleep(pause).await;
@@ -49,7 +53,29 @@ impl NodeStores {
             let change = changed.changed();
             match retry {
                 Some(pause) => drop(tokio::time::timeout(pause, change).await),
-                None => drop(change.await),
+                None => tokio::select! {
+                    _ = change => {}
+                    () = self.files_changed(&mut lost) => {}
+                },
+            }
+        }
+    }
+
+    /// Waits until the hosted stores that lack a file are no longer those in `lost`, and updates that.
+    async fn files_changed(&self, lost: &mut Vec<Id<StoreRecord>>) {
+        loop {
+            tokio::time::sleep(FILES_CHECK_PERIOD).await;
+            let mut hosted = Vec::from_iter(self.home.table.borrow().hosted.keys().copied());
+            if hosted.is_empty() {
+                continue;
+            }
+            let home = self.home.clone();
+            let check = tokio::task::spawn_blocking(move || {
+                hosted.retain(|id| is_incomplete(&home.directory(*id)));
+                hosted
+            });
+            if let Some(now) = check.await.ok().filter(|now| now != lost) {
+                return *lost = now;
             }
         }
     }

@@ -105,6 +105,11 @@ impl StoreContext {
     }
 }
 
+/// Whether a store's directory lacks one of its files.
+pub(crate) fn is_incomplete(directory: &Path) -> bool {
+    [KEY_VALUE_FILE, SQL_FILE].iter().any(|file| existing(directory, file).is_err())
+}
+
 /// The path of a store's file. SQLite would take a file of length zero for a new database.
 pub(crate) fn existing(directory: &Path, file: &str) -> StoreResult<PathBuf> {
     let path = Some(directory.join(file));
