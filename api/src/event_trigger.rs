@@ -122,6 +122,9 @@ pub struct TriggerGrant {
     pub delivers_to_all: bool,
     /// How often a failing handler is called for one MQTT message; zero for no limit.
     pub attempts: u32,
+    /// Whether an attempt counts only if another message has succeeded since the previous one. An
+    /// outage of a database then drops no message.
+    pub outlasts_outages: bool,
     /// The MQTT session that the task may use. No other running task has it.
     pub session: Option<String>,
     /// Whether it is the one task that subscribes at a broker without shared subscriptions.
@@ -187,7 +190,7 @@ impl TriggerGrant {
     pub const ATTEMPTS_LABEL: &'static str = "skep.message_attempts";
     /// The service label that sets the [time limit](crate::GrantExtension::event_timeout) of handlers.
     pub const TIMEOUT_LABEL: &'static str = "skep.event_timeout";
-    /// The default of [`Self::attempts`], which spans about four minutes.
+    /// The default of [`Self::attempts`], which [outlasts outages](Self::outlasts_outages).
     pub const ATTEMPTS_DEFAULT: u32 = 10;
     /// How long a broker keeps an MQTT session without a connection.
     pub const SESSION_EXPIRY: Duration = Duration::from_secs(24 * 3600);

@@ -236,10 +236,10 @@ pub(super) const TABLE: &[ServiceOption] = &[
     ServiceOption {
         name: "message_attempts",
         kind: Kind::Integer { min: 0, max: Some(1_000_000) },
-        default: Some("10"),
         example: "3",
         help: "How often a failing handler is called for one MQTT message of QoS 1 or 2, before \
-               the message is dropped. `0` sets no limit. See [Triggers](apps/triggers.md#failures).",
+               the message is dropped. `0` sets no limit. Without the option, the limit is 10, \
+               and no attempt counts while all messages fail. See [Triggers](apps/triggers.md#failures).",
         change: OptionChange::ReplacesTasks,
         ..ROW
     },

@@ -67,7 +67,7 @@ pub(crate) struct ServiceSettings {
     pub(crate) depends_on: Vec<Dependency>,
     /// Whether every task handles each message of a Redis or MQTT trigger.
     pub(crate) delivers_to_all: bool,
-    pub(crate) message_attempts: u32,
+    pub(crate) message_attempts: Option<u32>,
     pub(crate) event_timeout: Option<std::time::Duration>,
     pub(crate) stall_timeout: Option<std::time::Duration>,
     /// The targets of the mounts whose volumes are not filled from the image.
@@ -154,8 +154,7 @@ impl ServiceSettings {
             delivers_to_all: labels.get(TriggerGrant::DELIVERY_LABEL).is_some_and(|to| to == "all"),
             message_attempts: labels
                 .get(TriggerGrant::ATTEMPTS_LABEL)
-                .and_then(|text| text.parse().ok())
-                .unwrap_or(TriggerGrant::ATTEMPTS_DEFAULT),
+                .and_then(|text| text.parse().ok()),
             event_timeout: duration(TriggerGrant::TIMEOUT_LABEL).filter(|limit| !limit.is_zero()),
             stall_timeout: duration("skep.stall_timeout"),
             nocopy: spec.task.component.mounts.iter().filter_map(nocopy_target).collect(),

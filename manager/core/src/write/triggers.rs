@@ -118,7 +118,8 @@ pub(crate) fn grant(view: &View, task: &Task) -> Option<TriggerGrant> {
     let sleeps = crate::query::tasks::sleeps(&view.service_settings(view.service(task.service)?));
     let mut grant = TriggerGrant::default();
     grant.delivers_to_all = settings.delivers_to_all;
-    grant.attempts = settings.message_attempts;
+    grant.attempts = settings.message_attempts.unwrap_or(TriggerGrant::ATTEMPTS_DEFAULT);
+    grant.outlasts_outages = settings.message_attempts.is_none();
     grant.load_reports = sleeps.map(|sleeps| (sleeps.idle, sleeps.wait));
     if let Some(status) = view.get::<TriggerStatus>(&key) {
         share(status, task, &mut grant);

@@ -6,10 +6,11 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use skep_api::TriggerGrant;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -45,6 +46,8 @@ pub(super) struct Subscription {
     concurrency: usize,
     /// Keeps all inboxes of the subscription within that concurrency.
     slots: Semaphore,
+    /// Counts the messages that all their handlers have finished.
+    successes: AtomicU64,
 }
 
 /// See the [module](self).
@@ -72,7 +75,25 @@ struct Message {
     receipt: Option<(u64, u16)>,
     is_repeatable: bool,
     failures: u32,
+    attempts: Attempts,
     _held: Held,
+}
+
+/// The failures of a message that count against its limit.
+#[derive(Default)]
+struct Attempts {
+    counted: u32,
+    /// The subscription's successes at the message's last failure.
+    successes: Option<u64>,
+}
+
+impl Attempts {
+    /// Notes a failure after that many `successes`, and returns whether it was the last attempt.
+    fn fail(&mut self, grant: &TriggerGrant, successes: u64) -> bool {
+        let is_outage = self.successes.replace(successes) == Some(successes);
+        self.counted = self.counted.saturating_add((!(is_outage && grant.outlasts_outages)).into());
+        self.counted == grant.attempts
+    }
 }
 
 /// A message's share of its inbox, of the task's memory and of its load.
@@ -109,6 +130,7 @@ impl Subscription {
             targets,
             concurrency,
             slots: Semaphore::new(concurrency),
+            successes: AtomicU64::new(0),
         })
     }
 
@@ -120,6 +142,7 @@ impl Subscription {
         }
         let mut results = join_all(calls).await.into_iter();
         message.targets.retain(|_| results.next() != Some(true));
+        self.successes.fetch_add(message.targets.is_empty().into(), Ordering::Relaxed);
         message
     }
 }
@@ -166,6 +189,7 @@ impl Inbox {
             receipt: receipt.map(|id| (self.connection, id)),
             is_repeatable: receipt.is_some(),
             failures: 0,
+            attempts: Attempts::default(),
             _held: held,
         };
         self.waiting.new.push_back(message);
@@ -277,7 +301,8 @@ impl Inbox {
             if self.is_closed {
                 return None;
             }
-            if message.failures != attempts {
+            let successes = self.subscription.successes.load(Ordering::Relaxed);
+            if !message.attempts.fail(&invoker.grant.borrow(), successes) {
                 self.waiting.repeat(Instant::now() + retry_delay(message.failures), message);
                 return None;
             }
@@ -315,6 +340,18 @@ mod tests {
     fn retries_slow_down_to_one_a_minute() {
         let delays = [1, 2, 3, 6, 7, u32::MAX].map(|failures| retry_delay(failures).as_secs());
         assert_eq!(delays, [1, 2, 4, 32, 60, 60]);
+    }
+
+    #[test]
+    fn by_default_only_a_message_that_fails_among_successes_is_dropped() {
+        for (outlasts_outages, outage, last) in
+            [(true, 0, 10), (true, 5000, 5009), (false, 5000, 10)]
+        {
+            let (mut grant, mut attempts) = (TriggerGrant::default(), Attempts::default());
+            (grant.attempts, grant.outlasts_outages) = (10, outlasts_outages);
+            let is_last = |call: &u64| attempts.fail(&grant, call.saturating_sub(outage));
+            assert_eq!((1..9000).find(is_last), Some(last), "{outlasts_outages} {outage}");
+        }
     }
 
     #[tokio::test(start_paused = true)]
