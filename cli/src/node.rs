@@ -8,6 +8,8 @@ mod targets;
 mod tests;
 mod upgrade;
 
+use std::time::Duration;
+
 use skep_api::{Availability, Node, NodeRole, NodeSpec};
 use skep_wire::pb;
 
@@ -16,6 +18,10 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult, Errors};
 use crate::flags::label_warning;
 use crate::{enrolment, filter, flags, inspect, out, pretty, queries, tasks};
+
+/// How long a demoted manager may take to leave the Raft group: several elections and retries.
+const DEMOTION_WAIT_MAX: Duration = Duration::from_secs(60);
+const DEMOTION_POLL: Duration = Duration::from_millis(50);
 
 pub(crate) async fn run(client: &Client, verb: args::Node) -> CliResult<()> {
     match verb {
@@ -94,8 +100,35 @@ async fn write(client: &Client, node: &Node, spec: &NodeSpec) -> CliResult<()> {
         version: node.meta.version,
         spec: Some(spec.into()),
     };
+    let is_demotion = (node.spec.role, spec.role) == (NodeRole::Manager, NodeRole::Worker);
+    let is_own = is_demotion && queries::own_node_id(client).await? == request.id;
     out::warnings(&client.control().update_node(request).await?);
-    Ok(())
+    if is_demotion { Box::pin(left_raft(client, node, is_own)).await } else { Ok(()) }
+}
+
+/// Waits until a demoted manager has left the Raft group, after which it can be removed. `is_own`
+/// says that it is the connected node, which then stops answering as a manager.
+async fn left_raft(client: &Client, node: &Node, is_own: bool) -> CliResult<()> {
+    let left = async {
+        loop {
+            match client.control().get_node(pb::ByName { name: node.id.to_string() }).await {
+                Ok(found) => {
+                    if Node::try_from(found.into_inner())?.seat.is_none() {
+                        return Ok(());
+                    }
+                }
+                Err(status) if status.code() == tonic::Code::NotFound => return Ok(()),
+                Err(_) if is_own => return Ok(()),
+                // The demoted manager may have been the leader.
+                Err(_) => {}
+            }
+            tokio::time::sleep(DEMOTION_POLL).await;
+        }
+    };
+    tokio::time::timeout(DEMOTION_WAIT_MAX, left).await.unwrap_or_else(|_| {
+        Err(CliError::new(format!("node {} is demoted, but is still in the Raft group", node.id))
+            .hint("the leader keeps trying; `skep node ls` must show most managers as reachable"))
+    })
 }
 
 fn change(spec: &mut NodeSpec, args: &NodeUpdate) -> CliResult<()> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{Id, Node};
+use skep_api::{Id, Node, NodeRole};
 use skep_manager_core::{Change, Object, unseated};
 use tokio_util::sync::CancellationToken;
 
@@ -35,6 +35,17 @@ pub(crate) async fn keep(group: Arc<Group>, stop: CancellationToken) {
             () = tokio::time::sleep(RETRY_AFTER), if failed => {}
         }
     }
+}
+
+/// Waits a moment if the node with this name is demoted, and has yet to leave the group.
+pub(crate) async fn wait_until_unseated(group: &Group, name: &str) {
+    let mut moved = group.reader().watch();
+    let has_left = moved.wait_for(|published| {
+        let is_leaving = |node: &Node| node.spec.role == NodeRole::Worker && node.seat.is_some();
+        !published.view.find_node(name).is_ok_and(is_leaving)
+    });
+    // After that, the removal is refused with its reason.
+    let _ = tokio::time::timeout(RETRY_AFTER, async { drop(has_left.await) }).await;
 }
 
 /// Clears a node's Raft membership. A concurrent writer may force a retry or two.

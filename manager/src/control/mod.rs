@@ -396,6 +396,7 @@ impl pb::control_server::Control for Control {
         let find = |view: &'_ View, name: &str| -> Result<(Id<_>, String)> {
             view.find_node(name).map(|node| (node.id, node.description.hostname.clone()))
         };
+        crate::roles::wait_until_unseated(&self.0.group, &request.id).await;
         let force = if request.force { Force::Yes } else { Force::No };
         let admit = |view: &'_ View, id| admit_remove_node(view, id, force);
         let before = self.view();

@@ -292,7 +292,7 @@ fn managers_are_removed_only_after_they_were_demoted() -> Result<()> {
     refused(&on_m1(&swarm, &["node", "rm", "--force", "m3"])?, text)?;
     let id = swarm["m1"].seen("m3")?.id;
     on_m1(&swarm, &["node", "demote", &id])?.ok()?;
-    swarm.wait_seen("m1", "m3", "no manager", |seen| seen.reachability.is_empty())?;
+    assert_eq!(swarm["m1"].seen("m3")?.reachability, "", "the demotion holds once it is reported");
     on_m1(&swarm, &["node", "rm", "--force", &id])?.ok()?;
     swarm.join("m3", "manager", "m2")?.ok()?;
     swarm.wait_settled("m1")?;
