@@ -48,8 +48,15 @@ fn write(config: &Map<String, Value>) -> CliResult<()> {
 
 /// Stores a user name, and the password that comes on standard input, for a registry.
 pub(crate) fn login(username: &str, registry: &str) -> CliResult<()> {
-    let mut password = String::new();
-    std::io::stdin().take(PASSWORD_BYTES_MAX).read_to_string(&mut password)?;
+    let mut password = Vec::new();
+    std::io::stdin().take(PASSWORD_BYTES_MAX + 1).read_to_end(&mut password)?;
+    if password.len() as u64 > PASSWORD_BYTES_MAX {
+        return Err(CliError::new(format!(
+            "the password is longer than {PASSWORD_BYTES_MAX} bytes"
+        ))
+        .hint("pipe in only the password"));
+    }
+    let password = std::io::read_to_string(&password[..])?;
     let password = password.trim_end_matches(['\n', '\r']);
     if password.is_empty() {
         return Err(CliError::new("no password on standard input")

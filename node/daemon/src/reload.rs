@@ -27,7 +27,7 @@ use skep_api::variables::SKEP_RELOAD;
 use skep_worker::{AccessLog, sockets};
 
 pub use self::missing::omits_access_log;
-pub use self::saved::{peek, set_in_force};
+pub use self::saved::{CONFIG_FILE_BYTES_MAX, peek, set_in_force};
 use crate::config::NodeConfig;
 use crate::restart::{OWN_BINARY, command_line, execute};
 use crate::seal_key;

@@ -23,6 +23,17 @@ pub(crate) fn swarm() -> Result<Daemon> {
     Ok(daemon)
 }
 
+#[test]
+fn a_password_or_a_settings_file_beyond_its_limit_is_refused() -> Result<()> {
+    let daemon = Daemon::start()?;
+    let login = ["login", "-u", "ann", "--password-stdin", "registry.test"];
+    let refusal = daemon.skep_input(&login, &[b'x'; 65_537])?.refused()?;
+    ensure!(refusal.contains("longer than 65536 bytes"), "{refusal}");
+    let refusal = run(&daemon, "daemon --validate --config /dev/zero")?.refused()?;
+    ensure!(refusal.contains("/dev/zero is larger than 1048576 bytes"), "{refusal}");
+    Ok(())
+}
+
 /// Unlike Docker's client, `stack deploy` finds `compose.yaml` without `--compose-file`.
 #[test]
 fn behaviour_184_and_186_stacks_are_pruned_and_listed_in_natural_order() -> Result<()> {

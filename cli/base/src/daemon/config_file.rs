@@ -1,14 +1,22 @@
 //! Reads the daemon's `--config` file: YAML if its name ends in `.yaml` or `.yml`, otherwise TOML.
 
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
+use skep_daemon::reload::CONFIG_FILE_BYTES_MAX;
 
 use super::Settings;
 use crate::error::{CliError, CliResult};
 
 pub(super) fn read<T: DeserializeOwned + Default>(path: &Path) -> CliResult<T> {
-    parse(path, &std::fs::read(path).map_err(|error| CliError::io("open", path, &error))?)
+    let (mut bytes, file) = (Vec::new(), std::fs::File::open(path));
+    let read = file.and_then(|file| file.take(CONFIG_FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    if read.map_err(|error| CliError::io("open", path, &error))? as u64 > CONFIG_FILE_BYTES_MAX {
+        let message = format!("{} is larger than {CONFIG_FILE_BYTES_MAX} bytes", path.display());
+        return Err(CliError::new(message).hint("--config takes a TOML or YAML file of settings"));
+    }
+    parse(path, &bytes)
 }
 
 /// The `data-root` in the file's content, even if other lines are invalid.

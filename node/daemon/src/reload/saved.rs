@@ -32,14 +32,21 @@ struct Saved {
     settings: Value,
 }
 
+/// The largest settings file: far more than all settings take.
+pub const CONFIG_FILE_BYTES_MAX: u64 = 1 << 20;
+
 /// Tells a restart which `settings` to save, and which `file` replaces them.
 pub fn set_in_force(file: Option<PathBuf>, settings: Value) {
     *IN_FORCE.lock() = Some((file, settings));
 }
 
 /// The content of the settings file. That of a pipe counts as empty, because reading consumes it.
+/// So does that of a file which is too large for settings.
 pub fn peek(file: Option<&Path>) -> Vec<u8> {
-    file.filter(|file| file.is_file()).and_then(|file| fs::read(file).ok()).unwrap_or_default()
+    let is_small = |it: fs::Metadata| it.is_file() && it.len() <= CONFIG_FILE_BYTES_MAX;
+    file.filter(|file| file.metadata().is_ok_and(is_small))
+        .and_then(|file| fs::read(file).ok())
+        .unwrap_or_default()
 }
 
 /// A full or read-only disk does not prevent the restart.
