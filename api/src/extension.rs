@@ -21,6 +21,9 @@ pub struct GrantExtension {
     pub volume_labels: BTreeMap<String, BTreeMap<String, String>>,
     /// Host names that resolve to fixed addresses (`extra_hosts`), in lower case.
     pub hosts: Vec<(String, IpAddr)>,
+    /// The host name that its service states, with templates expanded; empty for none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub hostname: String,
     /// The task's templated configs and secrets, if it has any.
     pub templates: Option<Box<FileTemplates>>,
     /// Whether a component is refused if it has an import that the host does not provide.
@@ -194,6 +197,9 @@ pub struct NodeExtension {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub update_guards: BTreeMap<crate::Id<crate::Service>, crate::UpdateGuard>,
+    /// The services of the swarm's standalone tasks. A node keeps the files of these alone.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub standalone: BTreeSet<crate::Id<crate::Service>>,
 }
 
 /// The host address of a published port.

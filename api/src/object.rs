@@ -378,9 +378,11 @@ impl Service {
     /// The order in which tasks are replaced: that of the update or rollback config, or else the
     /// service's default. A request or event handler without a writable volume starts first, since
     /// it is stateless and starts in milliseconds, except under `--compat=swarm`. A service with a
-    /// serial port always stops first, because two tasks cannot share the port.
+    /// serial port always stops first, because two tasks cannot share the port. So does a standalone task.
     pub fn update_order(&self, config: Option<&UpdateConfig>, compat: Compat) -> UpdateOrder {
-        if self.spec.labels.get(crate::Device::LABEL).is_some_and(|list| list.contains('/')) {
+        if self.spec.labels.get(crate::Device::LABEL).is_some_and(|list| list.contains('/'))
+            || crate::standalone::is_marked(&self.spec)
+        {
             return UpdateOrder::StopFirst;
         }
         if let Some(stated) = config.and_then(|config| config.order) {

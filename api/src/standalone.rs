@@ -1,8 +1,8 @@
 //! Standalone tasks, which `run --detach` creates.
 //!
 //! Each is a service with one replica, or with none while it is stopped, or a job. A task label marks
-//! it, because a worker sees no service labels. Managers differ from other services only in keeping
-//! the stopped tasks, for their logs and exit codes.
+//! it, because a worker sees no service labels. Managers keep the stopped tasks, for their logs and exit
+//! codes, and place each new task on the node that has the files of the earlier ones.
 
 use crate::{
     Error, Mode, Mount, MountKind, PublishMode, RestartCondition, Result, ServiceSpec, Task,

@@ -108,8 +108,8 @@ pub(crate) enum Verb {
     },
     /// Build and run a compose file on a local node of its own
     ///
-    /// The node keeps volumes, stores and compiled code until `skep down --volumes`. Other commands
-    /// reach it with `--context up`.
+    /// The node keeps volumes, stores, the files that tasks write and compiled code until
+    /// `skep down --volumes`. Other commands reach it with `--context up`.
     Up(Box<Up>),
     /// Stop the node of `skep up`
     Down(Down),

@@ -71,6 +71,7 @@ pub use host::files::blobs::delete_abandoned_blobs;
 pub use host::files::{
     FileTree, ImageFiles, MEMORY_ENTRY_COST, OPEN_FILES_MAX, PATH_MAX, PathStat, Space, TaskFile,
 };
+pub use host::files::{ImageListing, follow_image, list_image};
 pub use host::http::{HttpBody, HttpError, ServedBody, Stream};
 pub use host::interface_names;
 #[cfg(feature = "wasi-0-3")]

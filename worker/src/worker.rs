@@ -173,7 +173,7 @@ impl Worker {
         channel: Channel,
     ) -> Result<Self, Error> {
         let (node, tracer, tenants) = (config.node_id, tracer(&config), engine.tenants().cloned());
-        let (volumes, logs) = (open_volumes(&config)?, open_logs(&config)?);
+        let (volumes, logs) = (open_volumes(&config, &options)?, open_logs(&config)?);
         let (present, reports) = (Arc::new(Present::default()), Arc::new(Reports::default()));
         let (contact, contacts) = watch::channel(Contact::default());
         let (fabric, links, mesh_port) = open_network(&config, &options, &channel, &contacts);
@@ -534,8 +534,9 @@ fn spawn<E: Engine>(
     tasks
 }
 
-fn open_volumes(config: &WorkerConfig) -> Result<Volumes, Error> {
-    Ok(Volumes::open(&config.root.join("volumes"), config.disk_reserve)?.with_binds(&config.binds))
+fn open_volumes(config: &WorkerConfig, options: &WorkerOptions) -> Result<Volumes, Error> {
+    let volumes = Volumes::open(&config.root.join("volumes"), config.disk_reserve)?;
+    Ok(volumes.with_binds(&config.binds).keeping_files_of_stacks(options.keeps_files_of_stacks))
 }
 
 fn open_logs(config: &WorkerConfig) -> Result<Logs, Error> {

@@ -178,7 +178,7 @@ fn start(edition: Edition, connect: &Connect, args: Daemon) -> CliResult<()> {
 pub fn run_with_settings(edition: Edition, host: String, settings: Value) -> CliResult<()> {
     log_to_stderr("text", "error,openraft=off")?;
     let (config, mut options) = read_settings(host, settings)?;
-    options.prefers_baseline_code = true;
+    (options.prefers_baseline_code, options.keeps_files_of_stacks) = (true, true);
     run_node(edition, config, options, skep_daemon::start_anew)
 }
 

@@ -113,6 +113,8 @@ pub struct NodeOptions {
     /// Whether interpreters start on baseline code, as on the node of `skep up`.
     #[doc(hidden)]
     pub prefers_baseline_code: bool,
+    /// Whether a stack's tasks pass their files on to the next ones, as on the node of `skep up`.
+    pub keeps_files_of_stacks: bool,
 }
 
 /// Where clients reach a node.

@@ -130,6 +130,7 @@ impl Member {
         options.docker_api = Some(docker_api);
         options.never_compiles = !machine.edition.compiles();
         options.no_exec = machine.options.no_exec;
+        options.keeps_files_of_stacks = machine.options.keeps_files_of_stacks;
         options.buses = machine.buses.clone();
         options.conditions = machine.conditions.clone();
         options.relay = Some(relay_dialer(remotes.clone(), identity.clone()));

@@ -92,7 +92,7 @@ impl Task {
         if extension.interpreter.is_some() {
             tree.overlay_mount("deps");
         }
-        let tree = tree.with_image_files(extension.image_files.as_ref());
+        let tree = tree.with_image_files("", extension.image_files.as_ref());
         tree.charge_to(&memory);
         let sockets = SocketQuota::new(grant.limits.sockets, memory.clone());
         let mut task = Self {
@@ -144,7 +144,8 @@ impl Task {
         view.env.retain(|(name, _)| !scope.hidden.env.contains(name));
         let is_unset = |(name, _): &(String, _)| !self.env.iter().any(|(set, _)| set == name);
         view.env.extend(scope.environment.clone().into_iter().filter(is_unset));
-        view.tree = Arc::new(view.tree.without_files(&scope.hidden.files).with_image_files(files));
+        let tree = view.tree.without_files(&scope.hidden.files);
+        view.tree = Arc::new(tree.with_image_files(&scope.id, files));
         view.network = scope.egress.clone();
         view.scope = Some(scope);
         view

@@ -52,14 +52,16 @@ fn a_signal_to_the_client_ends_and_removes_its_job() -> Result<()> {
 }
 
 #[test]
-fn a_standalone_task_keeps_its_logs_and_volume_but_not_its_layer() -> Result<()> {
-    let daemon = Daemon::start_swarm()?;
+fn a_standalone_task_keeps_its_logs_and_files_until_it_is_removed() -> Result<()> {
+    let mut daemon = Daemon::start_swarm()?;
     daemon.load("files", "files:1")?;
     let skep = |line: &str| daemon.skep(&Vec::from_iter(line.split(' ')));
     let logs =
         |text: &str| wait_for(text, || skep("logs f")?.ok(), |it: &String| it.contains(text));
-    let flags = "-d --name f --restart always -v data:/data --stop-grace-period 1ms";
-    skep(&format!("run {flags} files:1 append /data/runs x cat /data/runs wait"))?.ok()?;
+    let flags = "-d --name f --restart always -v data:/data -v /own --stop-grace-period 1ms";
+    let acts =
+        ["/own/runs", "/runs", "/data/runs"].map(|it| format!("append {it} x cat {it}")).join(" ");
+    skep(&format!("run {flags} files:1 {acts} wait"))?.ok()?;
     logs("cat /data/runs: x")?;
     fs::create_dir(daemon.dir().join("site"))?;
     fs::write(daemon.dir().join("site/page"), "hello")?;
@@ -72,11 +74,54 @@ fn a_standalone_task_keeps_its_logs_and_volume_but_not_its_layer() -> Result<()>
     assert_eq!(skep("ps -q")?.ok()?, "");
     assert_eq!(skep("ps -aq")?.ok()?.lines().count(), 1);
     logs("cat /data/runs: x")?;
+    skep("volume prune --force")?.ok()?;
     skep("start f")?.ok()?;
     logs("cat /data/runs: xx")?;
-    ensure!(skep("cp f:/note -")?.refused()?.contains("does not exist"));
+    skep("stop f")?.ok()?;
+    daemon.stop()?;
+    daemon.restart()?;
+
+    let skep = |line: &str| daemon.skep(&Vec::from_iter(line.split(' ')));
+    wait_for("the start", || skep("start f"), |start| start.code == 0)?;
+    let logs = wait_for("the run", || skep("logs f")?.ok(), |it| it.contains("/data/runs: xxx"))?;
+    ensure!(logs.contains("cat /own/runs: xxx") && logs.contains("cat /runs: xxx"), "{logs}");
+    assert_eq!(skep("cp f:/note -")?.ok()?, "hello");
     skep("rm -f f")?.ok()?;
     assert_eq!(skep("service ls -q")?.ok()?, "");
+    let names = || -> Result<Vec<_>> {
+        let entries = fs::read_dir(daemon.data().join("worker/volumes"))?.flatten();
+        Ok(entries.filter(|it| it.path().is_dir()).map(|it| it.file_name()).collect())
+    };
+    wait_for("the files to be deleted", names, |names| names == &["data"]).map(drop)
+}
+
+#[test]
+fn a_tenants_standalone_task_keeps_its_layer() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    let ann = skep_tests::Tenant::create(&daemon, "ann", "", &["files"])?;
+    let flags = "-d --name ann_f --restart always -v /own --stop-grace-period 1ms";
+    let acts = "append /own/runs x append /runs x cat /own/runs cat /runs wait";
+    ann.run(&format!("run {flags} ann/files {acts}"))?.ok()?;
+    for runs in ["x", "xx"] {
+        let text = format!("cat /own/runs: {runs}\ncat /runs: {runs}\n");
+        wait_for(&text, || ann.run("service logs --raw ann_f")?.ok(), |it| it.contains(&text))?;
+        ann.run("stop ann_f")?.ok()?;
+        ann.run("start ann_f")?.ok()?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_task_has_a_host_name() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    daemon.load("files", "files:1")?;
+    let skep = |line: &str| daemon.skep(&Vec::from_iter(line.split(' ')))?.ok();
+    let shown = skep("run --name a files:1 env HOSTNAME")?;
+    assert_eq!(shown, format!("env HOSTNAME: {}", skep("service ps -q --no-trunc a")?));
+    for (flags, name) in [("--name b", "b-box"), ("-e HOSTNAME=own", "own")] {
+        let run = format!("run {flags} --hostname {{{{.Service.Name}}}}-box files:1 env HOSTNAME");
+        assert_eq!(skep(&run)?, format!("env HOSTNAME: {name}\n"));
+    }
     Ok(())
 }
 

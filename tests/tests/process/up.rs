@@ -105,9 +105,10 @@ services:
     deploy: {{update_config: {{monitor: 1ms}}}}
   app:
     build: app.wasm
-    command: [append, /data/runs, x, cat, /data/runs, cat, /run/secrets/key, wait]
+    command: [append, /upload, x, append, /own/upload, x, cat, /upload, cat, /own/upload,
+      append, /data/runs, x, cat, /data/runs, cat, /run/secrets/key, wait]
     secrets: [key]
-    volumes: ['data:/data']
+    volumes: ['data:/data', /own]
     stop_grace_period: 1ms
     deploy: {{update_config: {{monitor: 1ms}}}}
 volumes: {{data: {{}}}}
@@ -242,7 +243,10 @@ fn a_detached_stack_is_reachable_and_keeps_its_data_until_down_volumes() -> Resu
     project.skep("down")?.ok()?;
     ensure!(TcpStream::connect(("127.0.0.1", port)).is_err(), "the port is still open");
     project.skep("up -d")?.ok()?;
-    ensure!(project.logs("/run/secrets/key: first\n")?.contains("cat /data/runs: xxx\n"));
+    let logs = project.logs("/run/secrets/key: first\n")?;
+    for path in ["/data/runs", "/upload", "/own/upload"] {
+        ensure!(logs.contains(&format!("cat {path}: xxx\n")), "{logs}");
+    }
     project.skep("--context up stack rm")?.ok()?;
     assert_eq!(project.skep("--context up service ls -q")?.ok()?, "");
 

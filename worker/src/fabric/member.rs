@@ -148,9 +148,13 @@ impl Member {
         drop(left);
     }
 
-    /// Listens on one of its addresses.
+    /// The address of a task's own host name, as on Debian.
+    pub(crate) const HOSTNAME_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
+
+    /// Listens on one of its addresses. Servers listen on their host name to be reached by others.
     pub(crate) fn listen(&self, at: SocketAddr) -> Result<Listener, NetworkError> {
-        let ip = at.ip();
+        let is_hostname = at.ip() == Self::HOSTNAME_ADDRESS;
+        let ip = if is_hostname { Ipv4Addr::UNSPECIFIED.into() } else { at.ip() };
         let mut state = self.bindable(ip)?;
         state.forget_closed();
         let port = match at.port() {

@@ -310,6 +310,17 @@ async fn a_loopback_listener_hears_its_own_task_only() {
 }
 
 #[tokio::test]
+async fn a_listener_on_the_tasks_host_name_hears_others_too() {
+    let (_fabric, tasks) = world();
+    let own = SocketAddr::new(Member::HOSTNAME_ADDRESS, 9000);
+    let mut listener = tasks[1].listen(own).expect("listens");
+    for (from, to) in [(1, own), (0, at(FRONT, 21, 9000))] {
+        let connection = tasks[from].connect(to).await.expect("connects");
+        assert_eq!(accept(&mut listener).await.peer, connection.local);
+    }
+}
+
+#[tokio::test]
 async fn a_handler_serves_others_on_any_port_and_itself_only_on_its_own() {
     let fabric = Fabric::new(Id::from_u128(NODE), Arc::new(Alone));
     let services = vec![

@@ -4,13 +4,14 @@
 //! removal are atomic: it is created under a reserved name and then renamed, and it is renamed again
 //! before it is deleted. Only [`Volumes::remove`] and the removal of its tenant delete a named volume;
 //! removing a service or stack does not. An anonymous volume belongs to one task, survives a restart of
-//! the node, and is deleted with the task.
+//! the node, and is deleted with the task, unless it is [`kept`].
 //!
 //! All tasks that mount a volume share one usage counter.
 
 mod checks;
 mod fill;
 mod inventory;
+mod kept;
 mod layers;
 mod moves;
 mod owners;
@@ -105,6 +106,14 @@ pub enum VolumeError {
         /// The tasks that use it.
         users: Vec<Id<Task>>,
     },
+    /// It has the files of a task that can start again.
+    #[error("remove {name}: volume is in use by a stopped task; `{remover}` deletes both")]
+    Kept {
+        /// The volume.
+        name: String,
+        /// The command that deletes it.
+        remover: String,
+    },
     /// The node has not received its assignments yet.
     #[error("remove {0}: the node does not know yet which tasks use it")]
     UseUnknown(String),
@@ -149,6 +158,9 @@ struct State {
     binds: super::binds::Binds,
     /// Holds the descriptor that the layers of all tasks without a tenant share.
     root_space: Option<Arc<Space>>,
+    kept_layers: layers::KeptLayers,
+    /// Whether this is the node of `skep up`.
+    keeps_files_of_stacks: bool,
 }
 
 /// A volume's directory and its usage counter.
@@ -163,6 +175,9 @@ struct Metadata {
     created_secs: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     anonymous_of: Option<String>,
+    /// Set if an anonymous volume outlives that task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    kept: Option<kept::KeptMount>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     stack: Option<String>,
     /// The id of the owning tenant.
@@ -217,6 +232,9 @@ impl Volumes {
             let users = self.users_of(name);
             if !users.is_empty() {
                 return Err(VolumeError::InUse { name: name.to_owned(), users });
+            }
+            if let Some(kept) = &state.volumes[name].kept {
+                return Err(VolumeError::Kept { name: name.to_owned(), remover: kept.remover() });
             }
             self.take_away(&mut state, name)?
         };
@@ -313,7 +331,9 @@ impl Volumes {
     }
 
     fn remove_anonymous(&self, is_doomed: impl Fn(&str) -> bool) {
-        self.remove_where(|metadata| metadata.anonymous_of.as_deref().is_some_and(&is_doomed));
+        self.remove_where(|it| {
+            it.kept.is_none() && it.anonymous_of.as_deref().is_some_and(&is_doomed)
+        });
     }
 
     /// The volumes are gone when this returns; their files are deleted in the background.
@@ -441,6 +461,7 @@ impl From<VolumeError> for Error {
             VolumeError::NotFound(_) => Self::not_found(message),
             VolumeError::InUse { .. } => Self::new(ErrorKind::FailedPrecondition, message)
                 .hint("remove the service or scale it to 0 first"),
+            VolumeError::Kept { .. } => Self::new(ErrorKind::FailedPrecondition, message),
             VolumeError::UseUnknown(_) => {
                 Self::new(ErrorKind::Unavailable, message).hint("try again in a moment")
             }
@@ -489,6 +510,7 @@ fn read_all(root: &Path) -> io::Result<State> {
             state.volumes.insert(name, read_metadata(&entry.path()));
         }
     }
+    state.kept_layers = layers::find_kept(root)?;
     Ok(state)
 }
 

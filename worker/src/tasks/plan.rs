@@ -4,6 +4,7 @@
 //! other tasks.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use skep_api::{
@@ -46,8 +47,23 @@ pub(crate) fn extension(
     let mut extension = PlanExtension::default();
     extension.template_inputs = template_inputs;
     extension.grant = set.extension(task.task)?;
+    extension.grant.hostname = hostname(task, &extension.grant);
     extension.blobs = super::bucket::open(plan, &extension.grant, set)?;
     Ok(extension)
+}
+
+/// The name that a task has for its machine: the one that its service states, or its ID.
+fn hostname(task: &Assignment, granted: &GrantExtension) -> String {
+    if granted.hostname.is_empty() { task.task.to_string() } else { granted.hostname.clone() }
+}
+
+/// The names with fixed addresses: those of `extra_hosts`, and the task's own.
+pub(super) fn hosts(task: &Assignment, granted: &GrantExtension) -> Vec<(String, IpAddr)> {
+    let (mut hosts, own) = (granted.hosts.clone(), hostname(task, granted).to_ascii_lowercase());
+    if own != "localhost" && hosts.iter().all(|(name, _)| *name != own) {
+        hosts.push((own, crate::fabric::Member::HOSTNAME_ADDRESS));
+    }
+    hosts
 }
 
 /// Adds what a task's image contributes: its defaults and its directory layer.
@@ -58,6 +74,10 @@ pub(super) fn apply_image(
 ) -> Result<(), Error> {
     extension.interpreter = image.defaults.interpreter_kind(&plan.grant);
     image.defaults.apply(&mut plan.grant);
+    // As in Docker, a variable of the service or the image wins.
+    if plan.grant.env.iter().all(|(name, _)| name != "HOSTNAME") {
+        plan.grant.env.push(("HOSTNAME".to_owned(), extension.grant.hostname.clone()));
+    }
     let Some((target, path)) = image.mount() else { return Ok(()) };
     let failed = |error: std::io::Error| {
         Error::internal(format!("cannot open `{target}` of the image: {error}"))
@@ -112,12 +132,17 @@ pub(super) fn granted(task: &Assignment, set: &WantedSet) -> GrantExtension {
 
 /// Claims, fills and opens a task's volumes, and provides its layer. Blocks.
 pub(super) fn disk(
-    task: &Assignment,
+    mut task: Assignment,
     granted: GrantExtension,
     image: Option<&RunnableImage>,
     volumes: &Volumes,
     binds: &Binds,
 ) -> Result<Disk, Error> {
+    let keeper = volumes.keeper(&task, &granted);
+    if let Some(keeper) = &keeper {
+        volumes.inherit(&mut task, keeper, &granted.storage)?;
+    }
+    let task = &task;
     volumes.claim(task.task, &task.grant.dirs, &granted.storage)?;
     for dir in &task.grant.dirs {
         if let DirSource::Host(source) = &dir.source
@@ -136,7 +161,10 @@ pub(super) fn disk(
         let content = image.volume_content(&dir.path).map_err(|error| {
             Error::internal(format!("cannot open `{}` of the image: {error}", dir.path))
         })?;
-        content.map_or(Ok(()), |content| volumes.fill(task.task, dir, &content))?;
+        content.as_ref().map_or(Ok(()), |content| volumes.fill(task.task, dir, content))?;
+        if let DirSource::Volume(name) = &dir.source {
+            volumes.follow(name, &task.grant.image, content.as_ref())?;
+        }
     }
     // A static site has no component.
     let image = image.filter(|image| !image.parts.is_empty());
@@ -144,7 +172,7 @@ pub(super) fn disk(
         image.is_some_and(|it| granted.layer_mib.is_some() || !it.defaults.predates_layers());
     let layer = layer_size(task, &granted).filter(|_| is_wanted).and_then(|size| {
         // A task also starts on a full or read-only disk.
-        let layer = volumes.layer(task.task, size, granted.storage.tenant.as_ref());
+        let layer = volumes.layer(task.task, keeper, size, granted.storage.tenant.as_ref());
         layer.inspect_err(|error| tracing::warn!(%error, "a task gets no writable layer")).ok()
     });
     for (name, mut labels) in granted.volume_labels {

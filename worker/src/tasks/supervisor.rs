@@ -94,8 +94,7 @@ pub(crate) struct Supervisor<E> {
     tasks: BTreeMap<Id<Task>, Box<Entry>>,
     outbox: BTreeMap<Id<Task>, TaskReport>,
     preparing: Arc<Preparing>,
-    /// The tombstones that were acted on.
-    tombstones: Arc<skep_api::Tombstones>,
+    storage: storage::Applied,
     /// When to advance each task that has a timer. Usually empty.
     wakes: BTreeMap<Id<Task>, Time>,
     port_retry: Option<Time>,
@@ -190,7 +189,7 @@ impl<E: Engine> Supervisor<E> {
             tasks: BTreeMap::new(),
             outbox: BTreeMap::new(),
             preparing: Arc::new(Preparing::new()),
-            tombstones: Arc::default(),
+            storage: storage::Applied::default(),
             wakes: BTreeMap::new(),
             port_retry: None,
             look_at: None,
@@ -265,6 +264,7 @@ impl<E: Engine> Supervisor<E> {
             self.meet();
         }
         self.look_at(affected).await;
+        self.remove_standalone_files(is_complete);
         if is_complete {
             self.remove_unlisted();
             self.remove_unlisted_runs();

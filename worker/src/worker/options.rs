@@ -42,6 +42,8 @@ pub struct WorkerOptions {
     /// Whether users' streams into tasks are refused.
     #[doc(hidden)]
     pub no_exec: bool,
+    /// Whether a stack's tasks pass their files on to the next ones, as on the node of `skep up`.
+    pub keeps_files_of_stacks: bool,
     /// Serves the tasks that are granted the Docker API.
     #[doc(hidden)]
     pub docker_api: Option<crate::DockerApiServer>,

@@ -197,3 +197,10 @@ pub(crate) fn sleeps(settings: &ServiceSettings) -> Option<Sleeps> {
     let idle = idle.or(policy.map(|policy| policy.scale_down_delay))?;
     Some(Sleeps { idle, wait: settings.options.wait_for_task })
 }
+
+/// The newest task of a standalone service that has run. Its node has the service's files.
+pub(crate) fn last_standalone_run(view: &View, service: skep_api::Id<Service>) -> Option<&Task> {
+    view.service(service).filter(|it| skep_api::standalone::is_marked(&it.spec))?;
+    let has_run = |task: &&Task| task.status.started_at.is_some() || task.status.exit.is_some();
+    view.tasks_of(service).filter(has_run).max_by_key(|task| (task.meta.created_at, task.id))
+}

@@ -8,7 +8,7 @@ use skep_api::{
     ConfigRef, ConfigSpec, EndpointMode, FileTarget, Generic, Id, LogDriver, Mode, Mount,
     MountKind, NetworkAttachment, NetworkSpec, PortConfig, Preference, Protocol, PublishMode,
     RestartCondition, SecretBytes, SecretRef, SecretSpec, ServiceSpec, TaskState, UpdateConfig,
-    UpdateFailureAction, UpdateOrder,
+    UpdateFailureAction, UpdateOrder, standalone,
 };
 
 pub(crate) fn service_spec(name: &str, settings: &[&str]) -> ServiceSpec {
@@ -57,6 +57,7 @@ fn set(spec: &mut ServiceSpec, key: &str, value: &str) {
             let (label, value) = value.split_once(':').unwrap_or((value, ""));
             spec.labels.insert(label.to_owned(), value.to_owned());
         }
+        "standalone" => drop(task.component.labels.insert(standalone::LABEL.into(), value.into())),
         "log" => {
             let driver = LogDriver { name: value.to_owned(), ..LogDriver::default() };
             task.log_driver = Some(driver);

@@ -312,7 +312,12 @@ fn layer(
 ) -> io::Result<LayerSpec> {
     let parent = describe(&layer.space.directory()?, DirectoryAccess::Write)?;
     spaces.push((layer.space.clone(), DirectoryAccess::Write));
-    Ok(LayerSpec { parent, name: layer.name.clone(), size: layer.size.0, space: spaces.len() - 1 })
+    Ok(LayerSpec {
+        parent,
+        name: layer.name.clone(),
+        size: layer.size().0,
+        space: spaces.len() - 1,
+    })
 }
 
 fn directories(spec: &TaskSpec) -> Vec<Directory> {

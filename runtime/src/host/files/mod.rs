@@ -62,6 +62,7 @@ pub use image::ImageFiles;
 pub(crate) use listing::Listing;
 pub use memory::MEMORY_ENTRY_COST;
 pub use open_files::OPEN_FILES_MAX;
+pub use overlay::versions::{ImageListing, follow_image, list_image};
 pub use resolve::PATH_MAX;
 pub use space::Space;
 pub(crate) use space::{Capacity, ModeChange, SpaceLease};

@@ -196,16 +196,17 @@ impl Tree {
             && let Some(mount) = directory.mount
         {
             let path = format!("/{name}");
-            self.mounts[mount] = directory.overlay(layer, path, Some(&self.mounts[mount]));
+            self.mounts[mount] = directory.overlay(layer, ("", path), Some(&self.mounts[mount]));
         }
     }
 
     /// The same tree, with the same mounts and quota, on top of an image's files and with its own
-    /// changes to them. Like any mount, one at `/` hides what the image has there.
-    pub(crate) fn with_image_files(mut self, files: Option<&ImageFiles>) -> Self {
+    /// changes to them. Like any mount, one at `/` hides what the image has there. `component` is
+    /// the one of an app that sees this tree, or empty.
+    pub(crate) fn with_image_files(mut self, component: &str, files: Option<&ImageFiles>) -> Self {
         let lower = files.map(|files| &files.mount);
-        let overlay =
-            self.layer.as_ref().map(|layer| self.root.overlay(layer, String::new(), lower));
+        let at = (component, String::new());
+        let overlay = self.layer.as_ref().map(|layer| self.root.overlay(layer, at, lower));
         if let Some(mount) = overlay.or_else(|| lower.cloned())
             && self.root.mount.is_none_or(|mount| self.mounts[mount].is_image)
         {
@@ -339,7 +340,12 @@ impl Tree {
 
 impl Directory {
     /// The mount for this directory that keeps the changes to `lower` in `layer`.
-    fn overlay(&self, layer: &Arc<WritableLayer>, at: String, lower: Option<&Mount>) -> Mount {
+    fn overlay(
+        &self,
+        layer: &Arc<WritableLayer>,
+        at: (&str, String),
+        lower: Option<&Mount>,
+    ) -> Mount {
         let lower = match lower.map(|mount| &mount.source) {
             Some(MountSource::Host(directory, _)) => Some(directory.dir.clone()),
             _ => None,

@@ -1,16 +1,19 @@
 //! A task's writable layer: the directory, and the limits that its overlays share.
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use parking_lot::{Mutex, RwLock};
 use rustix::fs::{FlockOperation, Mode, OFlags, flock, mkdirat, openat};
 use rustix::io::Errno;
 use skep_api::Bytes;
 
+use super::overlay::State;
 use super::space::{BLOCK_COST, SEEK_COST, Space};
 use super::written::WrittenFiles;
 
@@ -26,11 +29,13 @@ pub struct WritableLayer {
     /// Its directory is the parent of the layer's.
     pub(crate) space: Arc<Space>,
     pub(crate) name: String,
-    pub(crate) size: Bytes,
+    size: AtomicU64,
     names: AtomicU64,
     directories: AtomicU64,
     is_written: AtomicBool,
     pub(crate) files: WrittenFiles,
+    /// The state of a kept layer's overlays, by the names of their upper directories.
+    shared: Mutex<BTreeMap<String, Arc<RwLock<State>>>>,
     _owner: Box<dyn Any + Send + Sync>,
 }
 
@@ -44,10 +49,14 @@ impl std::panic::RefUnwindSafe for WritableLayer {}
 pub(super) struct Unmeasured(pub(super) u64);
 
 impl WritableLayer {
-    /// How the name of a layer begins, and that of a directory of layers.
+    /// How the name of a layer begins that ends with its task.
     pub const PREFIX: &str = ".new-.layer";
+    /// How the name of a layer begins that outlives its task.
+    pub const KEPT_PREFIX: &str = ".layer-";
     /// How the name of a tenant's directory of layers begins.
-    pub const TENANT_PREFIX: &str = ".new-.layers-";
+    pub const TENANT_PREFIX: &str = ".layers-";
+    /// How the names in a layer begin that keep its removed files while they are open.
+    pub const OPEN_PREFIX: &str = "open-";
 
     /// The layer `name` in the directory of `space`. `owner` is dropped when the task has ended.
     pub fn new(
@@ -56,13 +65,38 @@ impl WritableLayer {
         size: Bytes,
         owner: Box<dyn Any + Send + Sync>,
     ) -> Arc<Self> {
-        let (names, directories, is_written, files) = Default::default();
-        Arc::new(Self { space, name, size, names, directories, is_written, files, _owner: owner })
+        let (names, directories, is_written, files, shared) = Default::default();
+        let (size, _owner) = (size.0.into(), owner);
+        Arc::new(Self { space, name, size, names, directories, is_written, files, shared, _owner })
     }
 
-    /// Whether the task has changed a file.
+    /// Changes its limit, also for the tasks that have it open.
+    pub fn resize(&self, size: Bytes) {
+        self.size.store(size.0, Relaxed);
+        self.space.set_limit(size);
+    }
+
+    pub(crate) fn size(&self) -> Bytes {
+        Bytes(self.size.load(Relaxed))
+    }
+
+    /// Whether the next task gets its files.
+    pub(super) fn is_kept(&self) -> bool {
+        self.name.starts_with(Self::KEPT_PREFIX)
+    }
+
+    pub(super) fn shared_state(&self, name: &str) -> Arc<RwLock<State>> {
+        self.shared.lock().entry(name.to_owned()).or_default().clone()
+    }
+
+    /// Counts the names that earlier tasks have left in an overlay.
+    pub(super) fn resume(&self, names: u64) {
+        self.names.fetch_add(names, Relaxed);
+    }
+
+    /// Whether the task has changed a file that ends with it.
     pub(crate) fn is_written(&self) -> bool {
-        self.is_written.load(Relaxed)
+        self.is_written.load(Relaxed) && !self.is_kept()
     }
 
     /// Whether it holds anything, even if only a database's locks.
@@ -74,13 +108,16 @@ impl WritableLayer {
         self.is_written.store(true, Relaxed);
     }
 
-    /// Creates the upper directory of an overlay.
-    pub(super) fn create_directory(&self) -> io::Result<OwnedFd> {
+    /// Creates the upper directory of an overlay. Without a name, it gets a number.
+    pub(super) fn create_directory(&self, name: Option<&str>) -> io::Result<OwnedFd> {
         self.add_name(BLOCK_COST, || {
-            let path = format!("{}/{}", self.name, self.directories.fetch_add(1, Relaxed));
-            match mkdirat(self.space.descriptor(), &self.name, Mode::RWXU) {
-                Ok(()) | Err(Errno::EXIST) => mkdirat(self.space.descriptor(), &path, Mode::RWXU)?,
-                Err(error) => return Err(error.into()),
+            let number = self.directories.fetch_add(1, Relaxed).to_string();
+            let path = format!("{}/{}", self.name, name.unwrap_or(&number));
+            for directory in [&self.name, &path] {
+                match mkdirat(self.space.descriptor(), directory, Mode::RWXU) {
+                    Ok(()) | Err(Errno::EXIST) => {}
+                    Err(error) => return Err(error.into()),
+                }
             }
             let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             Ok(openat(self.space.descriptor(), &path, flags, Mode::empty())?)
@@ -93,7 +130,7 @@ impl WritableLayer {
         bytes: u64,
         create: impl FnOnce() -> io::Result<T>,
     ) -> io::Result<T> {
-        if self.names.load(Relaxed) >= NAMES_MIN.max(self.size.0 / BYTES_PER_NAME) {
+        if self.names.load(Relaxed) >= NAMES_MIN.max(self.size().0 / BYTES_PER_NAME) {
             return Err(Errno::NOSPC.into());
         }
         let of_name = if self.space.has_quota() { BYTES_PER_NAME } else { SEEK_COST };
@@ -121,7 +158,8 @@ impl WritableLayer {
     }
 
     pub(super) fn remove_name(&self) {
-        self.names.fetch_sub(1, Relaxed);
+        // A name that an earlier task has left may not be counted.
+        let _ = self.names.fetch_update(Relaxed, Relaxed, |names| names.checked_sub(1));
         self.space.removed();
     }
 }

@@ -112,7 +112,7 @@ impl<E: Engine> Supervisor<E> {
             }
         };
         let network = Arc::new(self.parts.fabric.join(task).with_docker_api(&granted));
-        network.exit().attach(granted.hosts.clone(), &output);
+        network.exit().attach(plan::hosts(task, &granted), &output);
         let member = network.member().clone();
         member.attach(&output);
         member.set_any_listener(granted.any_listener);

@@ -80,7 +80,7 @@ pub(super) async fn prepare<E: Engine>(
     let attachment = if *is_attached { Some(engine.attach(&task).await?) } else { None };
     let binds = if tenant.is_some() { binds.for_tenant() } else { binds };
     let image = ready.image();
-    let open = move || plan::disk(&task, granted, image.as_deref(), &volumes, &binds);
+    let open = move || plan::disk(task, granted, image.as_deref(), &volumes, &binds);
     let disk = tokio::task::spawn_blocking(open).await;
     let disk = disk.unwrap_or_else(|panic| Err(Error::internal(panic.to_string())))?;
     Ok(Prepared { ready, files, disk, attachment, in_shell })

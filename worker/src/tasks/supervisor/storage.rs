@@ -1,10 +1,10 @@
-//! Applies the assignments that concern tenants' data, and reports the progress of downloads.
+//! Applies the assignments that concern tenants' and standalone tasks' data, and reports the progress of downloads.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use skep_api::{Id, Task, TaskState};
+use skep_api::{Id, Service, Task, TaskState};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::mpsc;
 
@@ -17,6 +17,14 @@ pub(super) const PREPARING: &str = "preparing";
 const FIRST_REPORT_AFTER: Duration = Duration::from_secs(1);
 /// Each report crosses the slow link and becomes a Raft entry.
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
+
+/// The assignments that were acted on.
+#[derive(Default)]
+pub(super) struct Applied {
+    tombstones: std::sync::Arc<skep_api::Tombstones>,
+    /// The standalone tasks whose files stay.
+    standalone: BTreeSet<Id<Service>>,
+}
 
 impl<E: Engine> Supervisor<E> {
     /// Deletes removed tenants' data and applies quotas. It must precede the steps of the `changed`
@@ -35,15 +43,32 @@ impl<E: Engine> Supervisor<E> {
                 on_disk(|| self.parts.volumes.set_quota(tenant));
             }
         }
-        let Some(all) = self.wanted.tombstones().filter(|all| **all != self.tombstones) else {
+        let Some(all) = self.wanted.tombstones().filter(|all| **all != self.storage.tombstones)
+        else {
             return;
         };
-        self.tombstones = all.clone();
+        self.storage.tombstones = all.clone();
         for tombstone in &all.0 {
             self.parts.volumes.purge(tombstone);
             self.parts.stores.purge(tombstone);
         }
         self.parts.engine.purge(all.0.iter().map(|tombstone| tombstone.tenant.clone()).collect());
+    }
+
+    /// Deletes the files of the standalone tasks that were removed. Only the managers' assignments
+    /// tell that, never the cached ones.
+    pub(super) fn remove_standalone_files(&mut self, is_complete: bool) {
+        let Ok(extension) = self.wanted.node_extension() else { return };
+        let mut services = extension.standalone;
+        if is_complete || !self.storage.standalone.is_subset(&services) {
+            // A task of a removed service may still be stopping.
+            let with_tasks = BTreeSet::from_iter(self.wanted.tasks().map(|task| task.service));
+            on_disk(|| {
+                services.extend(self.parts.volumes.standalone().intersection(&with_tasks));
+                self.parts.volumes.retain_standalone(&services);
+            });
+        }
+        self.storage.standalone = services;
     }
 }
 

@@ -19,6 +19,7 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     extension.any_listener = settings.any_listener;
     extension.static_files.clone_from(&settings.static_files);
     extension.hosts = settings.extra_hosts.clone();
+    extension.hostname = super::grant::hostname(view, task, spec);
     extension.connections = settings.connections.clone();
     extension.devices = settings.devices.clone();
     extension.docker_api = settings.docker_api.is_some();

@@ -91,6 +91,11 @@ pub(super) fn nocopy(view: &View, task: &Task, spec: &ServiceSpec) -> Vec<String
     settings.nocopy.iter().filter_map(|it| path::mount_point(&expander.expand(it)).ok()).collect()
 }
 
+/// The host name that `spec` states for `task`; empty for none.
+pub(super) fn hostname(view: &View, task: &Task, spec: &ServiceSpec) -> String {
+    Expander { view, task, spec }.expand(&spec.task.component.hostname)
+}
+
 /// The command line. Its first word is the image's name, unless the spec sets a command.
 fn args(component: &ComponentSpec) -> Vec<String> {
     let image = component.image.split('@').next().unwrap_or_default().to_owned();

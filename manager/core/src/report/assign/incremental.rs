@@ -10,18 +10,18 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{CollectMap, Id, Network, Node, PortAddress};
+use skep_api::{CollectMap, Id, Network, Node};
 
 pub use self::set::{AssignedItem, AssignmentSet, ItemChange};
 use self::set::{Items, Part, Sharing, Union, replace};
 use self::stale::Stale;
-use super::{parts, peer, port_address};
+use super::{parts, peer};
 use crate::state::{RetainedConnectivity, Store, View};
 
 /// Maintains the assignments of subscribed nodes. `C` is a cache that each shared item carries.
 pub struct Assigner<C> {
     view: View,
-    ingress: Vec<PortAddress>,
+    common: parts::Common,
     ports: Union<C>,
     services: Union<C>,
     swarm: Items<C>,
@@ -52,7 +52,7 @@ impl<C: Default> Default for Assigner<C> {
     fn default() -> Self {
         Self {
             view: Store::new().view(),
-            ingress: Vec::new(),
+            common: parts::Common::default(),
             ports: Union::default(),
             services: Union::default(),
             swarm: Items::default(),
@@ -100,8 +100,8 @@ impl<C: Default> Assigner<C> {
         let retains_ports =
             [&old, view].iter().any(|it| it.all::<RetainedConnectivity>().next().is_some());
         if retains_ports || !difference.services.is_empty() {
-            let before = std::mem::replace(&mut self.ingress, port_address::of_ingress(view));
-            stale.all_nodes |= before != self.ingress;
+            let before = std::mem::replace(&mut self.common, parts::Common::new(view));
+            stale.all_nodes |= before != self.common;
         }
         let changed = self.compute_shared(&stale);
         let mut own = stale.nodes;
@@ -151,7 +151,7 @@ impl<C: Default> Assigner<C> {
     /// Returns whether the node's own items or its choice of shared parts changed.
     fn compute_own(&mut self, node: Id<Node>) -> bool {
         let Some(subscriber) = self.nodes.get_mut(&node) else { return false };
-        let own = parts::own(&self.view, node, &self.ingress);
+        let own = parts::own(&self.view, node, &self.common);
         let mut chosen = vec![Part::Own, Part::Ports];
         for network in own.networks {
             chosen.push(Part::Network(network));

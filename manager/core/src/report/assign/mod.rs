@@ -38,7 +38,7 @@ use crate::state::View;
 
 /// The complete assignments of a node, encoded.
 pub fn assignments(view: &View, node: Id<Node>) -> BTreeMap<AssignmentKey, AssignmentItem> {
-    let own = parts::own(view, node, &port_address::of_ingress(view));
+    let own = parts::own(view, node, &parts::Common::new(view));
     let mut items = own.items;
     items.extend(own.networks.iter().flat_map(|network| parts::of_network(view, *network)));
     items.extend(view.services().flat_map(|service| parts::ports(view, service)));

@@ -28,6 +28,21 @@ pub(super) struct Own {
     pub(super) is_extended: bool,
 }
 
+/// What every node's settings say about all services. Inputs: the services and their retained ports.
+#[derive(Default, PartialEq, Eq)]
+pub(super) struct Common {
+    ingress: Vec<PortAddress>,
+    standalone: BTreeSet<Id<Service>>,
+}
+
+impl Common {
+    pub(super) fn new(view: &View) -> Self {
+        let is_marked = |it: &&Service| skep_api::standalone::is_marked(&it.spec);
+        let standalone = view.services().filter(is_marked).map(|service| service.id).collect();
+        Self { ingress: port_address::of_ingress(view), standalone }
+    }
+}
+
 /// A service's items for every node that reads extensions. Inputs: the service, its tasks and their
 /// nodes.
 pub(super) fn of_service(view: &View, service: &Service) -> Vec<Item> {
@@ -55,7 +70,7 @@ fn node_extension(
     view: &View,
     node: Id<Node>,
     networks: &BTreeSet<Id<Network>>,
-    ingress: &[PortAddress],
+    common: &Common,
 ) -> Option<Item> {
     let mut extension = NodeExtension::default();
     extension.trusted_proxies = view.swarm_settings().trusted_proxies.clone();
@@ -73,7 +88,8 @@ fn node_extension(
     extension
         .local_services
         .extend(networks.iter().flat_map(|it| route::local_services(view, *it)));
-    extension.port_addresses = ingress.to_vec();
+    extension.standalone.clone_from(&common.standalone);
+    extension.port_addresses.clone_from(&common.ingress);
     extension.port_addresses.extend(port_address::of_host(view, node));
     (extension != NodeExtension::default()).then(|| Item::Node(Arc::new(extension)))
 }
@@ -94,7 +110,7 @@ pub(super) fn of_network(view: &View, network: Id<Network>) -> Vec<Item> {
 /// Inputs: the node, its tasks and standby tasks, the other tasks of their slots, their services, and the home nodes of
 /// stores. A home node also reads all services, tasks and nodes.
 /// An owned slot also reads which nodes suit its service, and the services that it waits for.
-pub(super) fn own(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> Own {
+pub(super) fn own(view: &View, node: Id<Node>, common: &Common) -> Own {
     let is_extended =
         view.node(node).is_some_and(|node| node.description.has(capability::EXTENSIONS));
     let mut own = Own { is_extended, ..Own::default() };
@@ -140,7 +156,7 @@ pub(super) fn own(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> Own {
     own.items.extend(active.into_iter().flat_map(|task| route::host_routes(view, task)));
     own.items.extend(of_node(view, node));
     if is_extended {
-        own.items.extend(node_extension(view, node, &own.networks, ingress));
+        own.items.extend(node_extension(view, node, &own.networks, common));
     } else {
         crate::report::released::withhold(view, node, &mut own.items);
     }

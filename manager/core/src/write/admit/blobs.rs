@@ -6,7 +6,8 @@
 //! | is edited without a change to its tasks | likewise, so that scaling replaces no task |
 //! | otherwise | it mounts the volume `SERVICE-blobs` there, and by default waits for that volume's node |
 //!
-//! That is an ordinary mount in the spec, so placement, quotas, moves and backups need no other rule.
+//! That is an ordinary mount in the spec, so quotas, moves and backups need no other rule. The scheduler
+//! keeps the replicas that share it [on one node](stays_on_one_node).
 
 use skep_api::levels::{BUCKETS_LEVEL, VOLUMES_LEVEL};
 use skep_api::{
@@ -98,6 +99,20 @@ pub(crate) fn place(spec: &ServiceSpec) -> Option<String> {
     })
 }
 
+/// Whether the replicas of `spec` share a volume of blobs. A templated name, or a limit of replicas
+/// for each node, asks for separate ones.
+pub(crate) fn stays_on_one_node(view: &View, spec: &ServiceSpec) -> bool {
+    let is_shared = |mount: &Mount| match &mount.kind {
+        MountKind::Volume { source: Some(name), .. } => !name.contains("{{"),
+        _ => false,
+    };
+    mount(spec).is_some_and(is_shared)
+        && !spec.labels.contains_key(BlobBucket::LABEL)
+        && matches!(spec.mode, Mode::Replicated { .. } | Mode::ReplicatedJob { .. })
+        && spec.task.placement.max_replicas == 0
+        && view.compat() == skep_api::Compat::Skep
+}
+
 /// Why a task may not find a blob that another has stored.
 fn risk(view: &View, spec: &ServiceSpec) -> Option<String> {
     let mount = mount(spec).filter(|_| !spec.labels.contains_key(BlobBucket::LABEL))?;
@@ -113,7 +128,7 @@ fn risk(view: &View, spec: &ServiceSpec) -> Option<String> {
         _ if spec.task.component.read_only && !mount.read_only => {
             Some("cannot write blobs, because `read_only` also applies to its volumes".to_owned())
         }
-        MountKind::Volume { .. } if spreads => Some(
+        MountKind::Volume { .. } if spreads && !stays_on_one_node(view, spec) => Some(
             "has separate blobs on each node; to share them, name a bucket in the option `blobs`, \
              or constrain it to one node"
                 .to_owned(),
@@ -132,6 +147,9 @@ mod tests {
     fn spec(form: &str) -> ServiceSpec {
         let mut spec = service_spec("web", &[]);
         spec.mode = Mode::Replicated { replicas: if form == "scaled" { 2 } else { 1 } };
+        if form == "global" {
+            spec.mode = Mode::Global;
+        }
         let mut mount = default_mount(&spec);
         match form {
             "bucket" => {
@@ -169,7 +187,8 @@ mod tests {
             (None, "plain", None, None, None),
             (Some("default"), "plain", None, volume, None),
             (Some("plain"), "scaled", Some(IMPORT), None, None),
-            (None, "scaled", Some(IMPORT), volume, Some("separate blobs on each node")),
+            (None, "scaled", Some(IMPORT), volume, None),
+            (None, "global", Some(IMPORT), volume, Some("separate blobs on each node")),
             (None, "anonymous", Some(IMPORT), Some("a temporary mount"), Some("loses its blobs")),
             (Some("default"), "bucket", Some(IMPORT), Some("s3://b"), None),
             (Some("bucket"), "plain", Some(IMPORT), volume, None),

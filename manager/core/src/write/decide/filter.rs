@@ -26,6 +26,8 @@ use crate::write::backup::Hold;
 pub(crate) enum Filter {
     Ready,
     Restore,
+    Files,
+    Blobs,
     Tenant,
     Compiler,
     Resources,
@@ -102,6 +104,8 @@ impl Filter {
         match self {
             Self::Ready => format!("{on} not available for new tasks"),
             Self::Restore => format!("data not yet restored on {on}"),
+            Self::Files => format!("the task's files are not on {on}"),
+            Self::Blobs => format!("the other replicas' blobs are not on {on}"),
             Self::Tenant => format!("tenant policy not satisfied on {on}"),
             Self::Compiler => format!("no manager compiles for {on}"),
             Self::Resources => format!("insufficient resources on {on}"),
@@ -135,6 +139,10 @@ pub(super) struct Want<'a> {
     pub(super) avoids_conditions: bool,
     /// The nodes that have an earlier copy of a volume of the task that is being placed.
     pub(super) outdated: BTreeSet<Id<Node>>,
+    /// The node that has the files of a standalone task.
+    files_on: Option<Id<Node>>,
+    /// Whether all replicas share the blobs in a volume.
+    shares_blobs: bool,
     hold: Hold,
     compat: Compat,
     view: &'a View,
@@ -162,6 +170,11 @@ impl<'a> Want<'a> {
             mounts: view.task_settings(task).map(|it| it.mounts.as_slice()).unwrap_or_default(),
             avoids_conditions: true,
             outdated: BTreeSet::new(),
+            files_on: crate::query::tasks::last_standalone_run(view, task.service)
+                .and_then(|last| view.node(last.node?))
+                .filter(|node| crate::query::constraint::all_hold(spec, node))
+                .map(|node| node.id),
+            shares_blobs: crate::write::admit::blobs::stays_on_one_node(view, spec),
             hold: Hold::of(view, task.service),
             compat: view.compat(),
             view,
@@ -181,6 +194,8 @@ impl<'a> Want<'a> {
             Some(Filter::Ready)
         } else if self.lacks_data(node) {
             Some(Filter::Restore)
+        } else if self.files_on.is_some_and(|it| it != node.id) {
+            Some(Filter::Files)
         } else if !self.is_allowed(node) {
             Some(Filter::Tenant)
         } else if !self.can_get_code(candidates.summary(index)) {
@@ -205,6 +220,12 @@ impl<'a> Want<'a> {
         // Not in `suits`, whose result is cached for all services with the same constraints.
         if self.lacks_data(&candidates.summary(index).node) {
             return Some(Filter::Restore);
+        }
+        if self.files_on.is_some_and(|it| it != candidates.summary(index).id) {
+            return Some(Filter::Files);
+        }
+        if self.parts_from_blobs(candidates, index) {
+            return Some(Filter::Blobs);
         }
         if !self.is_in_stage(&candidates.summary(index).node) {
             return Some(Filter::Constraints);
@@ -232,6 +253,19 @@ impl<'a> Want<'a> {
             && self.is_allowed(node)
             && self.constraints.iter().all(|one| one.holds(node))
             && self.missing(node).next().is_none()
+    }
+
+    /// Whether a new slot on this node would not see the blobs of the other replicas. A slot that has
+    /// a volume follows that instead.
+    pub(super) fn parts_from_blobs(&self, candidates: &Candidates<'_>, index: usize) -> bool {
+        let keeps_them = |at: &u32| {
+            let node = &candidates.summary(*at as usize).node;
+            node.spec.availability != skep_api::Availability::Drain
+                && self.constraints.iter().all(|one| one.holds(node))
+        };
+        self.shares_blobs
+            && !candidates.occupied().contains(&(index as u32))
+            && candidates.occupied().iter().any(keeps_them)
     }
 
     fn lacks_data(&self, node: &Node) -> bool {

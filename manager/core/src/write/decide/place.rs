@@ -305,7 +305,8 @@ impl<'a> Pass<'a, '_> {
         let Some(want) = self.begin(&tasks) else { return };
         let mut failures: BTreeMap<Filter, Vec<&Node>> = BTreeMap::new();
         for at in 0..self.candidates.summaries().len() {
-            if let Some(filter) = want.first_failure(self.candidates, at, None) {
+            let apart = want.parts_from_blobs(self.candidates, at).then_some(Filter::Blobs);
+            if let Some(filter) = want.first_failure(self.candidates, at, None).or(apart) {
                 failures.entry(filter).or_default().push(&self.candidates.summary(at).node);
             }
         }
@@ -386,7 +387,8 @@ pub(crate) fn verdicts<'a>(view: &'a View, task: &Task) -> Vec<(&'a Node, Option
     let before = want.predecessor(view, task);
     let verdict = |(at, summary): (usize, &'a NodeSummary)| {
         let heir_of = before.filter(|before| before.node == Some(summary.id));
-        (summary.node.as_ref(), want.first_failure(&mut candidates, at, heir_of))
+        let apart = want.parts_from_blobs(&candidates, at).then_some(Filter::Blobs);
+        (summary.node.as_ref(), want.first_failure(&mut candidates, at, heir_of).or(apart))
     };
     view.summaries().iter().enumerate().map(verdict).collect()
 }

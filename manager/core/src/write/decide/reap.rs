@@ -16,6 +16,7 @@
 //! - the last task with stages that failed, since a roll-out counts it;
 //! - the task that an [owned slot](crate::query::owned_slot) returns to, and the one that it rolled back;
 //! - the last task of a [pinned](crate::query::targets::pin) version;
+//! - the last run of a standalone task, whose node has its files;
 //! - a job's completed tasks in the slot's latest iteration.
 //!
 //! A job's other tasks are trimmed like those of any service, since a task that fails forever must
@@ -25,7 +26,7 @@ use skep_api::{Compat, OrderBy, Origin, Task, TaskState};
 
 use super::SlotKey;
 use crate::query::owned_slot;
-use crate::query::tasks::{is_attempt, is_failure};
+use crate::query::tasks::{is_attempt, is_failure, last_standalone_run};
 use crate::state::{Change, Key, Pin, View};
 use crate::write::tenancy::tasks::is_preserved;
 
@@ -74,6 +75,9 @@ pub(crate) fn reconcile(view: &View, (service, slot): SlotKey) -> Vec<Change> {
     let is_pinned = |task: &&Task| Pin::of_task(view, task).is_some();
     if let Some(last) = tasks.iter().rposition(is_pinned).filter(|_| !is_pinned(&newest)) {
         tasks.remove(last);
+    }
+    if let Some(last) = last_standalone_run(view, service.id) {
+        tasks.retain(|task| task.id != last.id);
     }
     let mut counted = 0;
     // Newest first, so that the oldest counted attempts are removed first.

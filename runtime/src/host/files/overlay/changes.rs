@@ -13,7 +13,7 @@ use rustix::fs::{
 use rustix::io::Errno;
 use wasmtime_wasi::p2::bindings::filesystem::types::PathFlags;
 
-use super::{Cover, Metadata, Overlay, Place, State, Walk, entries, open_file};
+use super::{Cover, Mark, Metadata, Overlay, Place, State, Walk, entries, open_file};
 use crate::host::files::space::BLOCK_COST;
 
 const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o755);
@@ -23,7 +23,7 @@ impl Overlay {
         if is_volume_probe(path) {
             return Err(Errno::ROFS.into());
         }
-        let state = &mut *self.state.write();
+        let state = &mut *self.write()?;
         let mut walk = self.walk_to_new(state, path.trim_end_matches('/'))?;
         let created = self.create(state, &mut walk, |state, path| {
             Ok(mkdirat(state.upper()?, path, DIRECTORY_MODE)?)
@@ -42,13 +42,13 @@ impl Overlay {
         if target.starts_with('/') {
             return Err(Errno::PERM.into());
         }
-        let state = &mut *self.state.write();
+        let state = &mut *self.write()?;
         let mut walk = self.walk_to_new(state, path)?;
         self.create(state, &mut walk, |state, path| Ok(symlinkat(target, state.upper()?, path)?))
     }
 
     pub(crate) fn link(&self, path: &str, links: PathFlags, new: &str) -> io::Result<()> {
-        let state = &mut *self.state.write();
+        let state = &mut *self.write()?;
         let kind = self.walk(state, path, links)?.last.found()?.kind;
         self.walk_to_new(state, new)?;
         if kind == FileType::Directory {
@@ -67,7 +67,7 @@ impl Overlay {
 
     /// Removes a directory with `REMOVEDIR`, and otherwise anything else.
     pub(crate) fn remove(&self, path: &str, flags: AtFlags) -> io::Result<()> {
-        let state = &mut *self.state.write();
+        let state = &mut *self.write()?;
         let mut walk = self.walk(state, path, PathFlags::empty())?;
         self.check_removable(state, &walk.last, flags)?;
         if walk.last.upper.is_some() {
@@ -81,14 +81,14 @@ impl Overlay {
             let times = Timestamps { last_access: now, last_modification: now };
             utimensat(state.upper()?, &parent.path, &times, AtFlags::SYMLINK_NOFOLLOW)?;
         }
-        state.hide(&walk.last);
+        self.hide(state, &walk.last)?;
         self.note_write(&walk.last);
         self.layer.files.remove(&self.task_path(&walk.last));
         Ok(())
     }
 
     pub(crate) fn rename(&self, path: &str, new_path: &str) -> io::Result<()> {
-        let state = &mut *self.state.write();
+        let state = &mut *self.write()?;
         let new = self.walk_to_change(state, new_path, PathFlags::empty());
         let mut old = self.walk(state, path, PathFlags::empty())?;
         let (new, moved) = (new?.last, old.last.found()?);
@@ -112,14 +112,16 @@ impl Overlay {
         if from != to && new.last.upper.is_none() {
             self.layer.reserve(BLOCK_COST)?;
         }
+        self.record(state, Mark::Changed, &new.last)?;
         self.unlink(state, &new.last, |state| {
             Ok(renameat(state.upper()?, &old.last.path, state.upper()?, &new.last.path)?)
         })?;
-        state.hide(&old.last);
+        self.hide(state, &old.last)?;
         // A replaced file keeps its position in a listing.
         if is_directory || new.last.kind() != Some(moved.kind) {
-            state.hide(&new.last);
+            self.hide(state, &new.last)?;
         }
+        state.journal.sync()?;
         self.note_write(&new.last);
         if is_directory {
             self.layer.files.move_directory(&self.task_path(&old.last), &self.task_path(&new.last));
@@ -131,7 +133,7 @@ impl Overlay {
     }
 
     pub(crate) fn set_mode(&self, path: &str, links: PathFlags, mode: u32) -> io::Result<()> {
-        let state = &mut *self.state.write();
+        let state = &mut *self.write()?;
         let mut walk = self.walk_to_change(state, path, links)?;
         if walk.last.kind().ok_or(Errno::NOENT)? == FileType::Symlink {
             return Err(Errno::NOTSUP.into());
@@ -148,7 +150,7 @@ impl Overlay {
         links: PathFlags,
         times: [Option<SystemTime>; 2],
     ) -> io::Result<()> {
-        let state = &mut *self.state.write();
+        let state = &mut *self.write()?;
         let mut walk = self.walk_to_change(state, path, links)?;
         walk.last.kind().ok_or(Errno::NOENT)?;
         self.copy_up(state, &mut walk, u64::MAX)?;
@@ -201,7 +203,9 @@ impl Overlay {
     /// Gives an existing place an upper entry, with at most `bytes` of its content.
     pub(super) fn copy_up(&self, state: &mut State, walk: &mut Walk, bytes: u64) -> io::Result<()> {
         self.copy_parents(state, &mut walk.parents)?;
-        self.copy_entry(state, walk.parents.last(), &mut walk.last, bytes)
+        self.copy_entry(state, walk.parents.last(), &mut walk.last, bytes)?;
+        // Afterwards, so that a copy which a crash has cut off gives way to its original.
+        self.record(state, Mark::Changed, &walk.last)
     }
 
     pub(super) fn note_write(&self, place: &Place) {
@@ -304,6 +308,7 @@ impl Overlay {
         for name in self.lower_names(state, directory)? {
             let mut place = self.child(state, directory, &name)?;
             self.copy_entry(state, Some(directory), &mut place, u64::MAX)?;
+            self.record(state, Mark::Changed, &place)?;
             self.copy_content(state, &place)?;
         }
         Ok(())
@@ -320,7 +325,7 @@ impl Overlay {
             return Ok(());
         }
         match parent {
-            None => state.upper = Some(self.layer.create_directory()?),
+            None => self.create_upper(state)?,
             Some(_) => self.write_copy(state, place, bytes)?,
         }
         place.upper = Metadata::at(state.upper()?, &place.path)?;

@@ -3,6 +3,7 @@
 //! The image is the *lower* directory, and never changes. The *upper* one, in the task's
 //! [`WritableLayer`], has each new or changed entry at the same path, and wins. A set in memory
 //! hides the lower entries that were removed. If both have a visible entry, they are of one kind.
+//! A layer that outlives its task also has a [journal](kept).
 //!
 //! A link in one directory may lead into the other, so [`Overlay::walk`] follows links itself. The
 //! kernel gets only paths whose parents were found to be directories, under the lock that every
@@ -10,18 +11,20 @@
 
 mod calls;
 mod changes;
+mod kept;
 mod metadata;
 mod moves;
 mod open;
 mod outside;
 #[cfg(test)]
 mod tests;
+pub(super) mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::{Mutex, RwLock};
 use rustix::fs::{Dir, FileType, Mode, OFlags, openat, readlinkat};
@@ -30,6 +33,7 @@ use wasmtime_wasi::p2::bindings::filesystem::types::PathFlags;
 use xxhash_rust::xxh3::xxh3_128;
 
 pub(super) use self::calls::{OverlayDirectory, OverlayTarget};
+use self::kept::{Journal, Mark};
 use self::metadata::{Identity, Metadata};
 pub(super) use self::open::OpenFile;
 use super::WritableLayer;
@@ -48,7 +52,11 @@ pub(crate) struct Overlay {
     lower: Option<Arc<File>>,
     /// The paths that the task's tree has above it, parents first.
     covered: Vec<(String, Cover)>,
-    state: RwLock<State>,
+    /// The name of its upper directory, if the layer outlives the task.
+    kept_as: Option<String>,
+    /// Set once the changes of earlier tasks apply to this one's image.
+    resumed: OnceLock<()>,
+    state: Arc<RwLock<State>>,
     /// Locked after `state`.
     open: Mutex<BTreeMap<Identity, Weak<OpenFile>>>,
 }
@@ -63,12 +71,13 @@ pub(super) enum Cover {
 }
 
 #[derive(Default)]
-struct State {
+pub(super) struct State {
     upper: Option<OwnedFd>,
     /// The hashes of the removed lower paths. The image's size bounds them.
     hidden: BTreeSet<u128>,
     /// The original of each copy, whose identity it keeps.
     origins: BTreeMap<Identity, Identity>,
+    journal: Journal,
 }
 
 /// A path without links, such as `./app/x`, and its visible entries.
@@ -112,24 +121,30 @@ impl State {
         self.hidden.contains(&xxh3_128(path.as_bytes()))
     }
 
-    fn hide(&mut self, place: &Place) {
-        self.hidden.extend(place.lower.map(|_| xxh3_128(place.path.as_bytes())));
-    }
-
     fn identity(&self, found: &Metadata) -> Identity {
         *self.origins.get(&found.identity).unwrap_or(&found.identity)
     }
 }
 
 impl Overlay {
+    /// `component` is the one of an app that has this overlay to itself, or empty.
     pub(super) fn new(
         layer: Arc<WritableLayer>,
-        mounted_at: String,
+        (component, mounted_at): (&str, String),
         lower: Option<Arc<File>>,
         covered: Vec<(String, Cover)>,
     ) -> Arc<Self> {
-        let (state, open) = Default::default();
-        Arc::new(Self { layer, mounted_at, lower, covered, state, open })
+        let name = || format!("{:032x}", xxh3_128(format!("{component}{mounted_at}").as_bytes()));
+        let kept_as = layer.is_kept().then(name);
+        let state = kept_as.as_ref().map(|name| layer.shared_state(name)).unwrap_or_default();
+        let (resumed, open) = Default::default();
+        Arc::new(Self { layer, mounted_at, lower, covered, kept_as, resumed, state, open })
+    }
+
+    fn hide(&self, state: &mut State, place: &Place) -> io::Result<()> {
+        self.record(state, Mark::Removed, place)?;
+        state.hidden.extend(place.lower.map(|_| xxh3_128(place.path.as_bytes())));
+        Ok(())
     }
 
     /// The directory that has the entry at `path`, and its path there.
@@ -138,19 +153,19 @@ impl Overlay {
         path: &str,
         links: PathFlags,
     ) -> io::Result<(cap_std::fs::Dir, String)> {
-        let state = self.state.read();
+        let state = self.read()?;
         let place = self.walk(&state, path, links)?.last;
         Ok((cap_std::fs::Dir::reopen_dir(&self.side(&state, &place)?)?, place.path))
     }
 
     pub(super) fn read_link(&self, path: &str) -> io::Result<String> {
-        let state = self.state.read();
+        let state = self.read()?;
         self.link_target(&state, &self.walk(&state, path, PathFlags::empty())?.last)
     }
 
     /// Lists the lower entries first, so that one that is copied meanwhile appears exactly once.
     pub(super) fn list(self: &Arc<Self>, path: &str) -> io::Result<Reader> {
-        let state = self.state.read();
+        let state = self.read()?;
         let place = self.walk(&state, path, PathFlags::SYMLINK_FOLLOW)?.last;
         place.require_directory()?;
         let mut lower = place.lower.map(|_| entries(self.lower()?, &place.path)).transpose()?;
@@ -179,7 +194,7 @@ impl Overlay {
     }
 
     fn stat(&self, path: &str, links: PathFlags) -> io::Result<Metadata> {
-        let state = self.state.read();
+        let state = self.read()?;
         let found = self.walk(&state, path, links)?.last.found()?;
         Ok(Metadata { identity: state.identity(&found), ..found })
     }

@@ -11,6 +11,8 @@ use wasmtime_wasi::p2::bindings::filesystem::types::PathFlags;
 
 use super::{Identity, Metadata, Overlay, Place, State, open_file};
 
+const OPEN_PREFIX: &str = crate::WritableLayer::OPEN_PREFIX;
+
 /// What all descriptors of one file share.
 pub(crate) struct OpenFile {
     pub(super) overlay: Arc<Overlay>,
@@ -37,7 +39,7 @@ impl Overlay {
         flags: OFlags,
     ) -> io::Result<Entry> {
         if !flags.intersects(OFlags::WRONLY | OFlags::RDWR) {
-            let state = self.state.read();
+            let state = self.read()?;
             let place = self.walk(&state, path, links)?.last;
             if place.found()?.kind == FileType::Directory {
                 return Ok(Entry::Directory(place.path));
@@ -45,7 +47,7 @@ impl Overlay {
             let file = open_file(self.side(&state, &place)?, &place.path, flags)?;
             return self.register(&state, file, place);
         }
-        let state = &mut *self.state.write();
+        let state = &mut *self.write()?;
         let is_exclusive = flags.contains(OFlags::CREATE | OFlags::EXCL);
         let links = if is_exclusive { PathFlags::empty() } else { links };
         let mut walk = self.walk_to_change(state, path, links)?;
@@ -65,6 +67,7 @@ impl Overlay {
                 open(state, &walk.last.path)?
             }
         };
+        state.journal.sync()?;
         self.note_file(&walk.last);
         walk.last.upper = Some(Metadata::of(file.as_fd())?);
         self.register(state, file, walk.last)
@@ -92,7 +95,7 @@ impl Overlay {
         found: &Metadata,
     ) -> io::Result<()> {
         if let Some(open) = self.find_open(state.identity(found)) {
-            let name = format!("{}/open-{}", self.layer.name, found.identity.1);
+            let name = format!("{}/{OPEN_PREFIX}{}", self.layer.name, found.identity.1);
             linkat(state.upper()?, path, self.layer.space.descriptor(), &name, AtFlags::empty())?;
             open.kept_as.get_or_init(|| name);
         }

@@ -13,8 +13,8 @@ use super::open::Entry;
 impl Overlay {
     /// Whether the entry takes up room in the layer, unlike one of the image.
     pub(crate) fn is_in_layer(&self, path: &str) -> bool {
-        let state = self.state.read();
-        self.walk(&state, path, PathFlags::empty()).is_ok_and(|it| it.last.upper.is_some())
+        let walk = self.read().and_then(|state| self.walk(&state, path, PathFlags::empty()));
+        walk.is_ok_and(|it| it.last.upper.is_some())
     }
 
     /// Creates a file in the layer. `flags` says what happens if one exists.

@@ -64,7 +64,21 @@ impl Guest {
         let layer = Some(WritableLayer::new(space, "layer".into(), size, Box::new(())));
         tree.set_layer(layer.clone());
         let files = ImageFiles::open(&root.join("image"), Arc::new(())).unwrap();
-        Self { layer, ..Self::new(Arc::new(tree.with_image_files(Some(&files)))) }
+        Self { layer, ..Self::new(Arc::new(tree.with_image_files("", Some(&files)))) }
+    }
+
+    /// The next task on the kept layer in `root`. With `shared`, its predecessor still runs.
+    fn on_kept_layer(root: &Path, image: &str, shared: Option<Arc<WritableLayer>>) -> Self {
+        let layer = shared.or_else(|| {
+            let (name, size) = (format!("{}a", WritableLayer::KEPT_PREFIX), Bytes::mib(1));
+            let space = Space::shared(root, DiskReserve::Bytes(Bytes(0))).unwrap();
+            let space = space.of_subdirectory(root.join(&name), size);
+            Some(WritableLayer::new(space, name, size, Box::new(())))
+        });
+        let mut tree = Tree::new(vec![], vec![], "/").unwrap();
+        tree.set_layer(layer.clone());
+        let files = ImageFiles::open(&root.join(image), Arc::new(())).unwrap();
+        Self { layer, ..Self::new(Arc::new(tree.with_image_files("", Some(&files)))) }
     }
 
     async fn call(&mut self, call: &str, path: &str, other: &str) -> Result<String, ErrorCode> {
@@ -187,6 +201,131 @@ proptest! {
         prop_assert_eq!(exported(&ours.files.tree), exported(&real.files.tree));
         prop_assert_eq!(exported(&tree_of("image")), original);
     }
+}
+
+proptest! {
+    // Each case syncs its journal several times.
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn a_kept_layer_equals_a_real_directory_after_any_restarts(
+        tasks in proptest::collection::vec(
+            proptest::collection::vec(
+                (proptest::sample::select(&CALLS[1..11]), "[a-d](/[a-d]){0,2}", "[a-d](/[a-d])?"),
+                1..15,
+            ),
+            1..4,
+        ),
+    ) {
+        let (root, runtime) = (tempfile::tempdir().unwrap(), runtime());
+        ["image", "real"].iter().for_each(|name| image(&root.path().join(name)));
+        let mut real = Guest::new(FileTree::of_path(&root.path().join("real")).unwrap().0);
+        for calls in &tasks {
+            let mut ours = Guest::on_kept_layer(root.path(), "image", None);
+            for (call, path, other) in calls {
+                let found = runtime.block_on(ours.call(call, path, other));
+                let expected = runtime.block_on(real.call(call, path, other));
+                prop_assert_eq!(found.is_ok(), expected.is_ok(), "{} {} {}", call, path, other);
+            }
+        }
+        let last = Guest::on_kept_layer(root.path(), "image", None);
+        prop_assert_eq!(exported(&last.files.tree), exported(&real.files.tree));
+    }
+}
+
+/// A path, its content in the first image, after the task and in the second image, and the result.
+/// An empty text is a missing file.
+const REBUILD: [(&str, [&str; 4]); 10] = [
+    ("a/created", ["", "task", "", "task"]),
+    ("a/changed", ["1", "task", "1", "task"]),
+    ("a/removed", ["1", "", "1", ""]),
+    ("a/edited", ["1", "1", "2", "2"]),
+    ("a/both", ["1", "task", "2", "2"]),
+    ("a/added", ["", "task", "2", "2"]),
+    ("a/returned", ["1", "", "2", "2"]),
+    ("a/dropped", ["1", "1", "", ""]),
+    ("a/ignored", ["1", "task", "", "task"]),
+    (".skep-replaced/a/both", ["", "", "", "task"]),
+];
+
+fn write_column(root: &Path, column: usize) {
+    fs::create_dir_all(root.join("a")).unwrap();
+    for (path, texts) in REBUILD.iter().filter(|(_, texts)| !texts[column].is_empty()) {
+        fs::write(root.join(path), texts[column]).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_new_image_replaces_only_the_kept_files_that_it_changes() {
+    for overlaps in [false, true] {
+        let root = tempfile::tempdir().unwrap();
+        write_column(&root.path().join("first"), 0);
+        write_column(&root.path().join("second"), 2);
+        let mut old = Guest::on_kept_layer(root.path(), "first", None);
+        for (path, [_, text, ..]) in &REBUILD[..9] {
+            old.call(if text.is_empty() { "unlink" } else { "write" }, path, text).await.unwrap();
+        }
+        let old = overlaps.then_some(old);
+        let shared = old.as_ref().and_then(|old| old.layer.clone());
+        let mut new = Guest::on_kept_layer(root.path(), "second", shared);
+        for (path, [.., expected]) in REBUILD {
+            assert_eq!(new.call("read", path, "").await.unwrap_or_default(), expected, "{path}");
+        }
+        if let Some(mut old) = old {
+            old.call("write", "late", "upload").await.unwrap();
+            assert_eq!(new.call("read", "late", "").await.unwrap(), "upload");
+        }
+    }
+}
+
+/// With other names or fingerprints, a later release would not find the files that tasks have kept.
+#[tokio::test]
+async fn the_stored_form_of_a_kept_layer_is_stable() {
+    let root = tempfile::tempdir().unwrap();
+    image(&root.path().join("image"));
+    let mut guest = Guest::on_kept_layer(root.path(), "image", None);
+    for (call, path, other) in [("write", "c", "x"), ("unlink", "b/c", ""), ("rename", "a/c", "d")]
+    {
+        guest.call(call, path, other).await.unwrap();
+    }
+    let upper = root.path().join(".layer-a/99aa06d3014798d86001c324468d497f");
+    assert_eq!(fs::read(upper.join("c")).unwrap(), b"x");
+    let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/level-11.layer-journal");
+    if std::env::var_os("UPDATE_EXPECT").is_some() && !Path::new(golden).exists() {
+        fs::copy(upper.with_extension("journal"), golden).unwrap();
+    }
+    assert_eq!(fs::read(upper.with_extension("journal")).unwrap(), fs::read(golden).unwrap());
+}
+
+#[test]
+fn a_kept_volume_follows_its_image_by_the_same_rules() {
+    let root = tempfile::tempdir().unwrap();
+    let [first, volume, second] = [0, 1, 2].map(|column| {
+        let path = root.path().join(column.to_string());
+        write_column(&path, column);
+        cap_std::fs::Dir::open_ambient_dir(path, cap_std::ambient_authority()).unwrap()
+    });
+    let [old, new] = [&first, &second].map(|image| crate::list_image(image).unwrap());
+    for _attempt in 0..2 {
+        crate::follow_image(&volume, &old, &second, &new).unwrap();
+        for (path, [.., expected]) in REBUILD {
+            assert_eq!(volume.read_to_string(path).unwrap_or_default(), expected, "{path}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_kept_layer_counts_the_names_of_earlier_tasks() {
+    let root = tempfile::tempdir().unwrap();
+    image(&root.path().join("image"));
+    let mut created = 0;
+    for _task in 0..3 {
+        let mut guest = Guest::on_kept_layer(root.path(), "image", None);
+        for _file in 0..30 {
+            created += u32::from(guest.call("create", &created.to_string(), "").await.is_ok());
+        }
+    }
+    assert_eq!(created, 63);
 }
 
 #[tokio::test]

@@ -100,7 +100,9 @@ fn name_bytes_min(path: &Path, root: Option<&Path>) -> u64 {
 /// If the directory holds layers, keeps their files from moving until it is closed.
 fn at_rest(path: &Path, directory: OwnedFd) -> Result<OwnedFd, Errno> {
     let (name, began) = (path.file_name().unwrap_or_default().to_string_lossy(), Instant::now());
-    while name.starts_with(WritableLayer::PREFIX)
+    let prefixes =
+        [WritableLayer::PREFIX, WritableLayer::KEPT_PREFIX, WritableLayer::TENANT_PREFIX];
+    while prefixes.iter().any(|prefix| name.starts_with(prefix))
         && flock(&directory, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK)
     {
         if began.elapsed() > RENAME_WAIT_MAX {

@@ -18,6 +18,7 @@ mod globals;
 mod history;
 mod interleavings;
 mod jobs;
+mod local_files;
 mod migrations;
 mod moves;
 mod node_labels;
