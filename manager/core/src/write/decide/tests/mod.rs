@@ -18,6 +18,7 @@ mod globals;
 mod history;
 mod interleavings;
 mod jobs;
+mod local_files;
 mod migrations;
 mod move_turns;
 mod moves;
