@@ -25,6 +25,7 @@ pub(crate) fn pipe(stream: Stream, guard: impl Send + 'static) -> Pipe {
 
 /// Relays until both directions have ended. Resets the connection at `deadline`.
 pub(super) async fn join(mut pipe: Pipe, stream: &Stream, deadline: impl Future<Output = ()>) {
+    pipe.reset_unless_shut_down();
     let (reader, writer) = pipe.halves();
     let send = async {
         let sent = stream.while_open(send(reader, stream)).await;

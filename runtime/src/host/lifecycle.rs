@@ -35,9 +35,24 @@ pub(crate) struct StopSignals {
     /// Once a stop was requested, the end of the time for requests, and that of the grace period.
     deadlines: Arc<Mutex<Option<[Instant; 2]>>>,
     is_observed: Arc<AtomicBool>,
+    has_crashed: Arc<AtomicBool>,
 }
 
 impl StopSignals {
+    /// Notes the outcome of a guest whose end is also the task's, before its sockets are dropped.
+    pub(crate) fn note_end(&self, outcome: &crate::Outcome) {
+        let is_own_exit = matches!(outcome, crate::Outcome::Exited(_));
+        // A failure code after a stop, such as 143, stands for a process that the signal has killed.
+        if !outcome.is_success() && (!is_own_exit || self.requested.is_cancelled()) {
+            self.has_crashed.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether its guests were killed or have crashed, so that their open streams are incomplete.
+    pub(crate) fn is_cut_short(&self) -> bool {
+        self.killed.is_cancelled() || self.has_crashed.load(Ordering::Relaxed)
+    }
+
     /// The request, for a guest that asks to learn of it.
     pub(crate) fn observe(&self) -> &CancellationToken {
         self.is_observed.store(true, Ordering::Relaxed);

@@ -126,7 +126,8 @@ async fn a_killed_guest_takes_its_connections_with_it() {
     // The server serves one connection at a time: this one is never accepted.
     let mut waiting = network.dial(80).unwrap();
     assert_eq!(sandbox.stop(Duration::from_millis(20)).await, Outcome::Killed);
-    assert!(held.read_u8().await.is_err());
+    // An orderly end would make a part of a response look complete.
+    assert_eq!(held.read_u8().await.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
     assert!(waiting.read_u8().await.is_err());
     drop((held, waiting));
     // Nothing of the guest is left: its output was dropped.

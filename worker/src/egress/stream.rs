@@ -20,6 +20,9 @@ const PIECE_MAX: usize = 16 << 10;
 /// Copies both directions until both have ended, or the task has dropped its end; a connection that
 /// breaks on one side breaks on the other. When `denied` completes, both sides are reset.
 pub(super) async fn carry(mut socket: TcpStream, mut pipe: Pipe, denied: impl Future<Output = ()>) {
+    // Until `out` has sent everything, so that a restart or a crash of the daemon resets it too.
+    let _ = set_socket_linger(&socket, Some(Duration::ZERO));
+    pipe.reset_unless_shut_down();
     let (from, to) = socket.split();
     let (reader, writer) = pipe.halves();
     let ended = tokio::select! {
@@ -42,6 +45,7 @@ async fn out(task: &mut PipeReader, mut to: WriteHalf<'_>) -> io::Result<()> {
     loop {
         let bytes = poll_fn(|cx| task.poll_bytes(cx, PIECE_MAX)).await?;
         if bytes.is_empty() {
+            set_socket_linger(to.as_ref(), None)?;
             return to.shutdown().await;
         }
         to.write_all(&bytes).await?;
@@ -143,6 +147,17 @@ mod tests {
         drop(far);
         let error = task.read_to_end(&mut Vec::new()).await.expect_err("broken");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
+    }
+
+    #[tokio::test]
+    async fn both_ends_are_reset_when_the_node_drops_a_connection() {
+        let (mut task, mut far, carrying) = connected().await;
+        task.write_all(b"part").await.expect("written");
+        far.read_exact(&mut [0; 4]).await.expect("it came");
+        carrying.abort();
+        for read in [far.read(&mut [0]).await, task.read(&mut [0]).await] {
+            assert_eq!(read.expect_err("broken").kind(), io::ErrorKind::ConnectionReset);
+        }
     }
 
     #[tokio::test]

@@ -257,6 +257,7 @@ impl Member {
         let peer = self.ephemeral(loopback);
         if let Some(ordinary) = self.http(port) {
             let (near, far) = Pipe::pair();
+            far.reset_unless_shut_down();
             tokio::spawn(skep_api::boxed(permit.unwrap_or(ordinary).serve(Box::new(far), peer)));
             return Ok(near);
         }

@@ -351,6 +351,7 @@ fn pipe(way: TaskConnection, turn: LoadGuard, local: SocketAddr) -> Pipe {
         }
         TaskConnection::Http(visit) => {
             let (near, far) = Pipe::pair();
+            far.reset_unless_shut_down();
             tokio::spawn(skep_api::boxed(async move {
                 visit.serve(Box::new(far), local).await;
                 drop(turn);

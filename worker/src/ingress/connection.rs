@@ -53,6 +53,7 @@ pub(super) struct Server {
 struct Connection {
     server: Arc<Server>,
     client: Client,
+    socket: ClientSocket,
     peer: SocketAddr,
     local: SocketAddr,
     /// Takes over when HTTP ends.
@@ -80,6 +81,7 @@ impl Server {
         let connection = Arc::new(Connection {
             server: self,
             client,
+            socket: socket.clone(),
             peer,
             local,
             tunnel: Mutex::default(),
@@ -95,7 +97,7 @@ impl Server {
                 let is_broken_body = error.downcast_ref().is_some_and(hyper::Error::is_user);
                 if is_broken_body && connection.is_http_1_0.load(Ordering::Relaxed) {
                     // An orderly close would make the response look complete.
-                    return socket.reset_on_close();
+                    return;
                 }
             }
             let tunnel = connection.tunnel.lock().take();
@@ -151,6 +153,9 @@ impl Connection {
             let (this, asking) = (connection.clone(), connection.client.ask());
             let version = request.version();
             this.is_http_1_0.store(version == Version::HTTP_10, Ordering::Relaxed);
+            if version == Version::HTTP_10 {
+                this.socket.reset_unless_shut_down();
+            }
             let served = ServedBody::for_request(&request);
             let accepted = this.accept(request);
             Box::pin(async move {

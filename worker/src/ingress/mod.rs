@@ -419,6 +419,8 @@ impl Port {
             Destination::Service(service)
                 if !service.route().port.kind.is_some_and(WorkloadKind::takes_requests) =>
             {
+                let socket = self::socket::ClientSocket::new(socket);
+                socket.reset_unless_shut_down();
                 let socket = Metered::new(socket, service.route().targets.meter.clone());
                 let fabric = self.entrance.fabric.clone();
                 let log = self.entrance.access_log.clone();

@@ -1,4 +1,4 @@
-//! The TCP socket of an HTTP client, shared between the HTTP server and the code that supervises it.
+//! The TCP socket of a client, shared between the code that serves it and the code that supervises it.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -33,6 +33,8 @@ struct State {
     is_blocked: bool,
     /// How long the socket has been blocked or half-closed without a successful write.
     stalled: Duration,
+    /// Whether closing it resets it.
+    needs_shutdown: bool,
 }
 
 impl ClientSocket {
@@ -40,7 +42,8 @@ impl ClientSocket {
         // The connection works without these.
         let _ = sockopt::set_socket_keepalive(&stream, true);
         let _ = sockopt::set_tcp_keepidle(&stream, KEEPALIVE_IDLE);
-        Self(Arc::new(Mutex::new(State { stream, is_blocked: false, stalled: Duration::ZERO })))
+        let (is_blocked, stalled, needs_shutdown) = Default::default();
+        Self(Arc::new(Mutex::new(State { stream, is_blocked, stalled, needs_shutdown })))
     }
 
     /// Waits until the client counts as disconnected.
@@ -63,10 +66,10 @@ impl ClientSocket {
         let _ = tokio::time::timeout(LINGER_MAX, drain).await;
     }
 
-    /// Makes the client see a reset when the socket is dropped.
-    pub(super) fn reset_on_close(&self) {
-        // This fails only if the connection is already broken.
-        let _ = sockopt::set_socket_linger(&self.lock().stream, Some(Duration::ZERO));
+    /// Makes closing the socket a reset, unless it was shut down first. The kernel applies that also
+    /// when the daemon restarts or crashes.
+    pub(super) fn reset_unless_shut_down(&self) {
+        self.lock().set_needs_shutdown(true);
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -75,6 +78,13 @@ impl ClientSocket {
 }
 
 impl State {
+    fn set_needs_shutdown(&mut self, is_needed: bool) {
+        if std::mem::replace(&mut self.needs_shutdown, is_needed) != is_needed {
+            // This fails only if the connection is already broken.
+            let _ = sockopt::set_socket_linger(&self.stream, is_needed.then_some(Duration::ZERO));
+        }
+    }
+
     fn is_abandoned_after(&mut self, elapsed: Duration) -> bool {
         let ready = self.stream.ready(Interest::READABLE).now_or_never();
         let is_read_closed = matches!(ready, Some(Ok(ready)) if ready.is_read_closed());
@@ -132,7 +142,9 @@ impl AsyncWrite for ClientSocket {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.lock().stream).poll_shutdown(cx)
+        let mut state = self.lock();
+        state.set_needs_shutdown(false);
+        Pin::new(&mut state.stream).poll_shutdown(cx)
     }
 }
 

@@ -6,23 +6,23 @@ use std::time::Instant;
 
 use skep_api::Protocol;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use super::access_log::AccessLog;
 use super::attempts::Attempts;
 use super::proxy;
 use super::route::{Route, Waiting};
+use super::socket::ClientSocket;
 use crate::fabric::{Fabric, TaskConnection};
 use crate::ingress::balance::LoadGuard;
 use crate::mesh::{Origin, copy_both};
 use crate::telemetry::traffic::Metered;
 
-/// Forwards a client's connection from this node to a task. Closes it if no task accepts in time.
+/// Forwards a client's connection from this node to a task. Resets it if no task accepts in time.
 pub(super) async fn lead(
     fabric: Arc<Fabric>,
     route: watch::Receiver<Arc<Route>>,
-    socket: Metered<TcpStream>,
+    socket: Metered<ClientSocket>,
     (peer, at): (SocketAddr, SocketAddr),
     log: Option<AccessLog>,
 ) {
@@ -51,7 +51,10 @@ pub(super) async fn lead(
     let header = now.port.proxy_protocol.then(|| proxy::header(peer, at));
     match way {
         TaskConnection::Http(visit) => visit.serve(Box::new(socket), peer).await,
-        TaskConnection::Pipe(pipe) => join(socket, pipe, header).await,
+        TaskConnection::Pipe(pipe) => {
+            pipe.reset_unless_shut_down();
+            join(socket, pipe, header).await;
+        }
         TaskConnection::Stream(stream) => join(socket, stream, header).await,
     }
 }
@@ -71,8 +74,9 @@ async fn reach(
     None
 }
 
+/// If either side breaks, the other is dropped without a shutdown, which resets it.
 async fn join(
-    mut socket: Metered<TcpStream>,
+    mut socket: Metered<ClientSocket>,
     mut task: impl AsyncRead + AsyncWrite + Unpin,
     header: Option<Vec<u8>>,
 ) {
@@ -82,5 +86,5 @@ async fn join(
         return;
     }
     // Either side may disconnect; there is nothing to report.
-    let _ = copy_both(&mut socket, &mut task).await;
+    let _ = copy_both(&mut task, &mut socket).await;
 }

@@ -137,7 +137,7 @@ async fn connections_go_to_the_running_tasks_in_turn() {
     world.fabric.leave(Id::from_u128(1));
     assert_eq!(ask(port, "").await.expect("answered"), "two");
     world.fabric.leave(Id::from_u128(2));
-    assert_eq!(ask(port, "").await.unwrap_or_default(), "", "closed without an answer");
+    ask(port, "").await.expect_err("an orderly close would look like an empty answer");
 }
 
 #[tokio::test]
@@ -163,6 +163,57 @@ async fn a_command_is_reached_where_it_listens_and_sees_the_clients_address() {
     connection.pipe.write_all(b"pong").await.expect("written");
     let (client, answer) = client.await.expect("ends");
     assert_eq!((connection.peer, &got, &answer), (client, b"ping", b"pong"));
+}
+
+#[tokio::test]
+async fn whatever_breaks_a_connection_its_ends_are_reset() {
+    for broken in ["task", "client", "node"] {
+        let (mut world, port) = (world(), free_port());
+        let task = world.join(1);
+        let mut listener = task.listen(SocketAddr::from(([0, 0, 0, 0], TARGET))).expect("listens");
+        world.publisher.set([route(port, &[1])].into_iter()).await;
+        let mut client = TcpStream::connect(("127.0.0.1", port)).await.expect("connects");
+        let mut server = poll_fn(|cx| listener.poll_accept(cx)).await.expect("a connection").pipe;
+        server.write_all(b"part").await.expect("written");
+        client.peek(&mut [0]).await.expect("it came");
+        let rest = &mut Vec::new();
+        let reads = match broken {
+            "task" => {
+                server.reset();
+                vec![client.read_to_end(rest).await]
+            }
+            "client" => {
+                // Closing with unread bytes resets a connection.
+                drop(client);
+                vec![server.read_to_end(rest).await]
+            }
+            _ => {
+                world.publisher.entrance.cut.cancel();
+                vec![client.read_to_end(rest).await, server.read_to_end(rest).await]
+            }
+        };
+        for read in reads {
+            assert_eq!(read.expect_err(broken).kind(), io::ErrorKind::ConnectionReset, "{broken}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_close_delimited_response_is_reset_when_the_node_stops() {
+    let (mut world, port) = (world(), free_port());
+    let task = world.join(1);
+    let mut listener = task.listen(SocketAddr::from(([0, 0, 0, 0], TARGET))).expect("listens");
+    let http = PortRoute { kind: Some(WorkloadKind::Http), ..route(port, &[1]) };
+    world.publisher.set([http].into_iter()).await;
+    let mut client = TcpStream::connect(("127.0.0.1", port)).await.expect("connects");
+    client.write_all(b"GET / HTTP/1.0\r\n\r\n").await.expect("written");
+    let mut server = poll_fn(|cx| listener.poll_accept(cx)).await.expect("a connection").pipe;
+    server.read_u8().await.expect("the request");
+    server.write_all(b"HTTP/1.0 200 OK\r\n\r\npart").await.expect("written");
+    client.peek(&mut [0]).await.expect("it came");
+    world.publisher.entrance.cut.cancel();
+    let error = client.read_to_end(&mut Vec::new()).await.expect_err("broken");
+    assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
 }
 
 #[tokio::test]

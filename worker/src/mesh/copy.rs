@@ -2,30 +2,31 @@
 
 use std::io;
 
-use futures_util::FutureExt;
+use futures_util::{FutureExt, future};
 use skep_runtime::{PIPE_BUFFER_MAX, Pipe};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
-
-use crate::tasks::engine::Stream;
 
 /// The buffer of a connection that carries only short messages.
 const BUFFER_MIN: usize = 4 << 10;
 
 /// Copies in both directions until both have ended. If either side breaks, so does the other.
-pub(crate) async fn join(mut pipe: Pipe, stream: Box<dyn Stream>) {
-    if copy_both(&mut pipe, stream).await.is_err() {
-        pipe.reset();
-    }
+pub(crate) async fn join(pipe: Pipe, stream: impl AsyncRead + AsyncWrite) {
+    pipe.reset_unless_shut_down();
+    // Either side may disconnect; there is nothing to report.
+    let _ = copy_both(pipe, stream).await;
 }
 
 /// Like tokio's `copy_bidirectional`, with buffers that follow the traffic. Each write may wake another
 /// thread, so a bulk transfer needs few large ones.
+///
+/// It shuts a side down only after all bytes of the other. Both must be reset if dropped before that.
 pub(crate) async fn copy_both(
     left: impl AsyncRead + AsyncWrite,
     right: impl AsyncRead + AsyncWrite,
 ) -> io::Result<()> {
     let ((from_left, to_left), (from_right, to_right)) = (split(left), split(right));
-    tokio::try_join!(copy(from_left, to_right), copy(from_right, to_left)).map(drop)
+    // In this order: once `left` has closed, its last bytes pass before a write to it fails.
+    future::try_join(copy(from_left, to_right), copy(from_right, to_left)).await.map(drop)
 }
 
 async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {

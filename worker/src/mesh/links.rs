@@ -372,7 +372,7 @@ impl Links {
                         turn
                     }
                     Taken::Listener { pipe, turn } => {
-                        join(pipe, Box::new(stream)).await;
+                        join(pipe, Box::new(stream) as Box<dyn Stream>).await;
                         turn
                     }
                 };

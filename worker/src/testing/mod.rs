@@ -122,11 +122,12 @@ impl RequestPermit for FakePermit {
             while let Ok(len @ 1..) = io.read(&mut buffer).await {
                 io.write_all(&buffer[..len]).await.expect("written");
             }
-            return;
+            return drop(io.shutdown().await);
         };
         io.write_all(text.as_bytes()).await.expect("written");
         let mut rest = Vec::new();
         let _ = io.read_to_end(&mut rest).await;
+        let _ = io.shutdown().await;
     }
 
     async fn answer(

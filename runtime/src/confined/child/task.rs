@@ -209,7 +209,9 @@ fn execute(sandbox: &Arc<Sandbox>, spawner: &Arc<Spawner>, command: Command, str
             let Ok(visit) = sandbox.enter() else { return };
             let visit = if is_health_check { visit.for_health_check() } else { visit };
             let visit = if is_forwarded { visit.forwarded() } else { visit };
-            tokio::spawn(skep_api::boxed(visit.serve(relay::pipe(stream, ()), peer)));
+            let pipe = relay::pipe(stream, ());
+            pipe.reset_unless_shut_down();
+            tokio::spawn(skep_api::boxed(visit.serve(pipe, peer)));
         }
         Command::RunAgain(args) => {
             tokio::spawn(skep_api::boxed(async move {

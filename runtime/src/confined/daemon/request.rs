@@ -83,7 +83,8 @@ impl ConfinedRequestPermit {
             let (mut from_task, mut to_task) = tokio::io::split(near);
             // The response is delivered even if the task stops reading the request.
             tokio::select! {
-                _ = tokio::io::copy(&mut from_task, &mut to_client) => {}
+                // After a failure, dropping `io` without a shutdown resets it.
+                sent = tokio::io::copy(&mut from_task, &mut to_client) => sent.map(drop)?,
                 _ = async {
                     let sent = tokio::io::copy(&mut from_client, &mut to_task).await;
                     let _ = (sent, to_task.shutdown().await);

@@ -211,6 +211,8 @@ async fn follow(
         biased;
         outcome = &mut job => outcome,
         _ = killed => {
+            // This also resets its connections.
+            signals.stops.killed.cancel();
             abort.abort();
             job.await
         }

@@ -65,6 +65,12 @@ impl Pipe {
         self.writer.0.reset();
     }
 
+    /// Makes dropping this end a reset, unless it was shut down first. An end that forwards another
+    /// connection needs this, so that no failure or cancellation looks like the end of the stream.
+    pub fn reset_unless_shut_down(&self) {
+        self.writer.0.lock().needs_shutdown = true;
+    }
+
     /// Borrows the two halves of this end, so that the caller can still [`reset`](Self::reset) it.
     pub fn halves(&mut self) -> (&mut PipeReader, &mut PipeWriter) {
         (&mut self.reader, &mut self.writer)
@@ -168,7 +174,12 @@ impl PipeWriter {
 
     /// Closes the stream. The other end reads the buffered bytes, then the end of the stream.
     pub fn close(&mut self) {
-        self.0.lock().close_writer();
+        self.0.lock().end_writer(End::Closed);
+    }
+
+    /// Breaks an open stream. The other end reads the buffered bytes, then gets "connection reset".
+    pub(crate) fn abort(&mut self) {
+        self.0.lock().end_writer(End::Reset);
     }
 
     /// Moves a full buffer to the overflow, if both together hold less than `size` bytes and
@@ -228,7 +239,9 @@ impl Drop for PipeReader {
 
 impl Drop for PipeWriter {
     fn drop(&mut self) {
-        self.close();
+        let mut state = self.0.lock();
+        let end = if state.needs_shutdown { End::Reset } else { End::Closed };
+        state.end_writer(end);
     }
 }
 
@@ -284,6 +297,8 @@ struct State {
     whole: Bytes,
     buffer: BytesMut,
     end: End,
+    /// Whether dropping the writer of an open stream resets it.
+    needs_shutdown: bool,
     reader_gone: bool,
     reader_waker: Option<Waker>,
     writer_waker: Option<Waker>,
@@ -386,9 +401,9 @@ impl State {
         self.wake_both();
     }
 
-    fn close_writer(&mut self) {
+    fn end_writer(&mut self, end: End) {
         if self.end == End::Open {
-            self.end = End::Closed;
+            self.end = end;
         }
         self.wake_both();
     }
@@ -470,5 +485,21 @@ mod tests {
         right.reset();
         assert_eq!(left.read_u8().await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
         assert_eq!(left.write_u8(1).await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
+    }
+
+    #[tokio::test]
+    async fn a_forwarding_end_is_reset_after_its_bytes_unless_it_was_shut_down() {
+        for is_shut_down in [false, true] {
+            let ((mut near, mut far), mut read) = (Pipe::pair(), Vec::new());
+            near.reset_unless_shut_down();
+            near.write_all(b"part").await.unwrap();
+            if is_shut_down {
+                near.shutdown().await.unwrap();
+            }
+            drop(near);
+            let error = far.read_to_end(&mut read).await.err().map(|error| error.kind());
+            let expected = (!is_shut_down).then_some(io::ErrorKind::ConnectionReset);
+            assert_eq!((&read[..], error), (&b"part"[..], expected));
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! The two directions of a connection, as a guest's streams.
 //!
 //! As with a kernel's send buffer, the bytes of a completed write reach the peer even if the guest
-//! then closes the socket or exits.
+//! then closes the socket or exits. Unlike a kernel, the host resets the open streams of a guest that
+//! is killed or crashes, because their end would look complete.
 
 use std::future::poll_fn;
 use std::io;
@@ -15,6 +16,7 @@ use tokio::runtime::Handle;
 use wasmtime_wasi::p2::{InputStream, OutputStream, Pollable, StreamError, StreamResult};
 
 use super::{SocketQuota, UpstreamWaits};
+use crate::host::lifecycle::StopSignals;
 use crate::host::network::pipe::{Backlog, PipeReader, PipeWriter};
 
 /// The size of one read.
@@ -42,6 +44,7 @@ struct Sending {
     /// How many bytes may wait for the peer. The pipe's own buffer is the minimum.
     buffer_size: usize,
     quota: Arc<SocketQuota>,
+    owner: Option<StopSignals>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -96,7 +99,12 @@ impl InputStream for Receiver {
 
 impl Sender {
     pub(super) fn new(pipe: PipeWriter, quota: Arc<SocketQuota>) -> Self {
-        Self(Arc::new(Mutex::new(Sending { pipe, state: State::Open, buffer_size: 0, quota })))
+        let sending = Sending { pipe, state: State::Open, buffer_size: 0, quota, owner: None };
+        Self(Arc::new(Mutex::new(sending)))
+    }
+
+    pub(super) fn set_owner(&self, owner: Option<StopSignals>) {
+        self.lock().owner = owner;
     }
 
     pub(super) fn set_buffer_size(&self, size: u64) {
@@ -105,7 +113,7 @@ impl Sender {
 
     pub(super) fn shutdown(&self) {
         let mut sending = self.lock();
-        sending.pipe.close();
+        sending.close();
         sending.state = State::Closed;
     }
 
@@ -124,6 +132,14 @@ impl Sender {
 }
 
 impl Sending {
+    /// The host also calls this for a guest that is gone.
+    fn close(&mut self) {
+        match self.owner.as_ref().is_some_and(StopSignals::is_cut_short) {
+            true => self.pipe.abort(),
+            false => self.pipe.close(),
+        }
+    }
+
     fn make_room(&self) {
         self.pipe.make_room(self.buffer_size, || self.quota.acquire_overflow());
     }
@@ -131,6 +147,7 @@ impl Sending {
 
 impl Drop for Sending {
     fn drop(&mut self) {
+        self.close();
         let backlog = self.pipe.backlog();
         if backlog.has_overflow()
             && let Ok(runtime) = Handle::try_current()
@@ -372,5 +389,27 @@ mod tests {
         assert_eq!(receiver.read(3).unwrap(), "t");
         assert!(matches!(receiver.read(0), Err(StreamError::Closed)));
         assert!(matches!(receiver.read(3), Err(StreamError::Closed)));
+    }
+
+    #[test]
+    fn an_open_stream_ends_in_order_only_if_its_guest_exits_by_itself() {
+        use crate::Outcome;
+        for (outcome, was_stopped, is_whole) in [
+            (Outcome::Exited(1), false, true),
+            (Outcome::Exited(0), true, true),
+            (Outcome::Exited(143), true, false),
+            (Outcome::Trapped("unreachable".to_owned()), false, false),
+        ] {
+            let ((near, mut far), stops) = (Pipe::pair(), StopSignals::default());
+            let sender = Sender::new(near.into_split().1, node(1).1);
+            sender.set_owner(Some(stops.clone()));
+            if was_stopped {
+                stops.request(Duration::ZERO);
+            }
+            stops.note_end(&outcome);
+            drop(sender);
+            let end = far.halves().0.try_bytes(1).unwrap();
+            assert_eq!(end.is_ok(), is_whole, "{outcome:?}");
+        }
     }
 }

@@ -14,6 +14,7 @@ use wasmtime_wasi::p2::bindings::sockets::network::ErrorCode;
 use super::host::positive;
 use super::streams::{Receiver, Sender};
 use super::{SocketPermit, error_code};
+use crate::host::lifecycle::StopSignals;
 use crate::host::task::Task;
 use crate::{Connection, Listener, NetworkError};
 
@@ -47,6 +48,9 @@ pub(super) struct Options {
     pub(super) hop_limit: u8,
     pub(super) receive_buffer: u64,
     pub(super) send_buffer: u64,
+    /// The signals of the task or child that has connected or listens. An accepted socket inherits them
+    /// with the options.
+    owner: Option<StopSignals>,
 }
 
 pub(super) enum State {
@@ -81,6 +85,7 @@ impl Default for Options {
             hop_limit: 64,
             receive_buffer: crate::PIPE_BUFFER_MAX as u64,
             send_buffer: crate::PIPE_BUFFER_MAX as u64,
+            owner: None,
         }
     }
 }
@@ -171,6 +176,7 @@ impl TcpSocket {
         let mut listener = task.network.listen(addr).map_err(error_code)?;
         listener.set_backlog(self.backlog);
         task.add_listener(listener.closer());
+        self.options.owner = Some(task.stops.clone());
         self.state = State::StartingToListen(listener);
         Ok(())
     }
@@ -211,6 +217,7 @@ impl TcpSocket {
         }
         self.family.check_peer(to)?;
         check_unicast(to.ip())?;
+        self.options.owner = Some(task.stops.clone());
         let network = task.network.clone();
         self.state = State::Connecting(Box::pin(async move { network.connect(to).await }));
         Ok(())
@@ -237,6 +244,7 @@ impl TcpSocket {
         let (receiver, sender) =
             (Receiver::new(reader), Sender::new(writer, self.permit.quota.clone()));
         sender.set_buffer_size(self.options.send_buffer);
+        sender.set_owner(self.options.owner.clone());
         // A binding does not change. The peer sees the network's choice, as it would behind NAT.
         let local = match self.bound {
             Some(bound) if bound.ip().is_unspecified() => {

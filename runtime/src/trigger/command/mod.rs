@@ -173,10 +173,12 @@ async fn run(command: &Export, task: &Arc<Task>, instantiations: &Durations) -> 
     }
     let guest = command.instantiate(&mut store).await;
     instantiations.add(began.elapsed());
-    match guest {
+    let outcome = match guest {
         Ok(guest) => guest.run(&mut store).await,
         Err(error) => trap::outcome(store.state(), &error),
-    }
+    };
+    task.stops.note_end(&outcome);
+    outcome
 }
 
 impl Export {

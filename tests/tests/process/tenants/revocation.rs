@@ -56,7 +56,10 @@ fn a_withdrawn_port_ends_the_connections_that_are_open_on_it() -> Result<()> {
     let mut open = wait_for("an echo", connect, |_| true)?;
 
     class.admin("tenant update --ports 1 ann")?;
-    assert_eq!(open.read(&mut [0])?, 0);
+    assert_eq!(
+        open.read(&mut [0]).map_err(|it| it.kind()),
+        Err(std::io::ErrorKind::ConnectionReset)
+    );
     let tasks = class.ann("service ps --no-trunc ann_app")?.ok()?;
     assert!(tasks.contains(&format!("does not allow port {port}")), "{tasks}");
     class.admin(&format!("tenant update --ports {port} ann"))?;

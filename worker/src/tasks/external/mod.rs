@@ -234,7 +234,8 @@ async fn serve(
         let next = poll_fn(|cx| {
             for (listener, address) in &mut listeners {
                 if let Poll::Ready(Some(connection)) = listener.poll_accept(cx) {
-                    return Poll::Ready((Client(Some(connection.pipe)), address.clone()));
+                    connection.pipe.reset_unless_shut_down();
+                    return Poll::Ready((connection.pipe, address.clone()));
                 }
             }
             Poll::Pending
@@ -243,38 +244,24 @@ async fn serve(
         while clients.try_join_next().is_some() {}
         // One socket stays free for the probe.
         if clients.len() + 1 < clients_max {
-            clients.spawn(client.forward(exit.clone(), address, activity.clone()));
+            clients.spawn(forward(client, exit.clone(), address, activity.clone()));
         }
     }
     while clients.join_next().await.is_some() {}
 }
 
-/// A client's connection. Dropping it resets it, so that a truncated response does not look complete.
-struct Client(Option<Pipe>);
-
-impl Client {
-    async fn forward(
-        mut self,
-        exit: Arc<TaskEgress>,
-        address: ServerAddress,
-        activity: Arc<Mutex<Activity>>,
-    ) {
-        let opened = activity.lock().passes;
-        let observe = move |data: &[u8]| activity.lock().receive(opened, data);
-        if let Ok(Ok(server)) = timeout(CONNECT_MAX, exit.connect_server(&address)).await
-            && let Some(client) = &mut self.0
-            && copy_both(client, InspectReader::new(server, observe)).await.is_ok()
-        {
-            drop(self.0.take());
-        }
-    }
-}
-
-impl Drop for Client {
-    fn drop(&mut self) {
-        if let Some(pipe) = self.0.take() {
-            pipe.reset();
-        }
+/// If either side breaks, or the task ends first, both are reset.
+async fn forward(
+    client: Pipe,
+    exit: Arc<TaskEgress>,
+    address: ServerAddress,
+    activity: Arc<Mutex<Activity>>,
+) {
+    let opened = activity.lock().passes;
+    let observe = move |data: &[u8]| activity.lock().receive(opened, data);
+    if let Ok(Ok(server)) = timeout(CONNECT_MAX, exit.connect_server(&address)).await {
+        server.reset_unless_shut_down();
+        let _ = copy_both(InspectReader::new(server, observe), client).await;
     }
 }
 
