@@ -140,6 +140,9 @@ pub struct GrantExtension {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub invoke: Option<String>,
+    /// The task's standard streams, if users can attach to it and leave again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub streams: Option<crate::StandardStreams>,
 }
 
 /// The files of a task that its node renders as Go templates.

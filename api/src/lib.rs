@@ -82,6 +82,7 @@ mod spec;
 pub mod spin_abi;
 #[doc(hidden)]
 pub mod standalone;
+mod standard_streams;
 mod static_files;
 mod storage;
 mod store;
@@ -201,6 +202,7 @@ pub use spec::{
     UpdateFailureAction, UpdateOrder,
 };
 #[doc(hidden)]
+pub use standard_streams::StandardStreams;
 pub use static_files::StaticFiles;
 pub use storage::{StorageGrant, TenantStorage, Tombstone, Tombstones};
 pub use store::{

@@ -1,4 +1,4 @@
-//! `skep run`: runs one attached job, forwarding its output and exit code.
+//! `skep run`: runs one attached job, with this process's standard streams, and exits with its code.
 
 pub(crate) mod exec;
 pub(crate) mod in_service;
@@ -9,33 +9,38 @@ mod terminal;
 use std::time::Duration;
 
 use skep_api::standalone::{KEEP, LABEL, REMOVE, REMOVE_WARNING, add_mount, mount};
-use skep_api::{STACK_LABEL, Service, ServiceSpec, Task, TaskCause, TaskState};
+use skep_api::{STACK_LABEL, Service, ServiceSpec, StandardStreams, Task, TaskCause, TaskState};
 use skep_wire::pb;
+use skep_wire::task_stream::TaskStream;
 
+use self::exec::Input;
+use self::in_service::{CODE_BROKEN_PIPE, attached};
 pub(crate) use self::standalone::{Action, apply};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::interrupt::interruption;
 use crate::{args, out, progress, queries, service_calls};
 
-/// How long to wait for an ended job's last lines: its node may be lost.
-const LAST_LINES_MAX: Duration = Duration::from_secs(10);
-
 /// Docker's code for a failure to start.
 const CODE_NOT_RUN: u8 = 125;
 
 pub(crate) async fn run(client: &Client, mut args: args::Run) -> CliResult<()> {
     refuse_several(&args.job)?;
+    let (has_input, has_terminal) = (args.interactive, args.job.scalars.dropped.take_tty());
+    let awaits_user = !args.job.waiting.detach;
+    let is_input_once = has_input && awaits_user;
+    let streams = StandardStreams { has_input, is_input_once, has_terminal, awaits_user };
+    let input = Input::new(is_input_once, has_terminal)?;
     let lasts = args.restart.is_some() || !args.job.ports.is_empty() || !args.volumes.is_empty();
     if lasts && args.job.waiting.detach {
-        return Box::pin(standalone::create(client, &args, spec(&args)?)).await;
+        return Box::pin(standalone::create(client, &args, spec(&args, streams)?)).await;
     }
     if args.restart.as_ref().is_some_and(|policy| policy != "no") {
         return Err(CliError::new("--restart needs --detach").hint("add `-d`").code(CODE_NOT_RUN));
     }
     "replicated-job".clone_into(&mut args.job.mode);
     args.job.scalars.restart.restart_condition = Some("none".to_owned());
-    let id = service_calls::submit_spec(client, &args.job, spec(&args)?).await?;
+    let id = service_calls::submit_spec(client, &args.job, spec(&args, streams)?).await?;
     let args::Run { rm, job, .. } = args;
     let interruption = interruption()?;
     // The job runs whether or not this can be found out.
@@ -46,7 +51,7 @@ pub(crate) async fn run(client: &Client, mut args: args::Run) -> CliResult<()> {
         return out::line(&id);
     }
     let ended = tokio::select! {
-        ended = attached(client, &id) => ended,
+        ended = attached(client, &id, relay(client, &id, input)) => ended,
         () = progress::expiry(job.waiting) => {
             return Err(CliError::new("the job did not finish within the timeout")
                 .hint(format!("it keeps running; `skep service rm {id}` stops it"))
@@ -60,12 +65,16 @@ pub(crate) async fn run(client: &Client, mut args: args::Run) -> CliResult<()> {
     // A task that never ran would be retried.
     let not_run = matches!(&ended, Ok(task) if task.status.exit.is_none());
     if rm || not_run {
-        client.control().remove_service(pb::ByName { name: id }).await?;
+        let removed = client.control().remove_service(pb::ByName { name: id }).await;
+        // A broken stream usually has the same cause, and matters more.
+        if ended.is_ok() {
+            removed?;
+        }
     }
     end_as(&ended?)
 }
 
-fn spec(args: &args::Run) -> CliResult<ServiceSpec> {
+fn spec(args: &args::Run, streams: StandardStreams) -> CliResult<ServiceSpec> {
     let mut spec = crate::spec::created(&args.job)?;
     for text in &args.volumes {
         let text = match text.split_once(':').filter(|_| text.starts_with('.')) {
@@ -74,6 +83,7 @@ fn spec(args: &args::Run) -> CliResult<ServiceSpec> {
         };
         add_mount(&mut spec, mount(&text)?);
     }
+    streams.mark(&mut spec);
     let component = &mut spec.task.component;
     if args.job.waiting.detach {
         component.labels.insert(LABEL.to_owned(), if args.rm { REMOVE } else { KEEP }.to_owned());
@@ -133,61 +143,19 @@ fn refuse_several(job: &args::ServiceCreate) -> CliResult<()> {
     Ok(())
 }
 
-/// Forwards the job's output until it ends.
-async fn attached(client: &Client, service: &str) -> CliResult<Task> {
-    let services = vec![service.to_owned()];
-    let all = pb::LogsRequest { services, stdout: true, stderr: true, ..Default::default() };
-    let follow = pb::LogsRequest { follow: true, ..all.clone() };
-    let mut lines = client.logs().read(follow).await?.into_inner();
-    let mut last = pb::LogLine::default();
-    let task = {
-        let ended = ended(client, service);
-        tokio::pin!(ended);
-        loop {
-            tokio::select! {
-                message = lines.message() => match message? {
-                    Some(message) => print(message, &mut last)?,
-                    None => break ended.await?,
-                },
-                task = &mut ended => break task?,
-            }
-        }
-    };
-    // Lines may still be in flight; the output is complete once the last one arrives.
-    let request = pb::LogsRequest { tasks: vec![task.id.to_string()], tail: Some(1), ..all };
-    let mut tail = client.logs().read(request).await?.into_inner();
-    let mut end = pb::LogLine::default();
-    while let Some(message) = tail.message().await? {
-        end = message.lines.into_iter().next_back().unwrap_or(end);
+/// Connects the job's standard streams, once it has a node.
+async fn relay(client: &Client, job: &str, input: Input) -> CliResult<()> {
+    let (mut start, mut attach) = (pb::TaskStreamStart::default(), pb::TaskAttachment::default());
+    (attach.has_input, attach.is_from_start) = (input != Input::Nothing, true);
+    (start.target, start.attach) = (job.to_owned(), Some(attach));
+    let opened = TaskStream::open(client.task_streams(), start).await;
+    let stream = opened.map_err(|status| CliError::from(status).code(CODE_NOT_RUN))?;
+    let relayed = exec::relay(stream, input).await;
+    // As SIGPIPE would.
+    if relayed.as_ref().is_err_and(|error| error.code == CODE_BROKEN_PIPE) {
+        kill(client, job).await?;
     }
-    let rest = async {
-        while last.at_ns < end.at_ns || (last.at_ns == end.at_ns && last.text != end.text) {
-            match lines.message().await? {
-                Some(message) => print(message, &mut last)?,
-                None => break,
-            }
-        }
-        Ok(task)
-    };
-    tokio::time::timeout(LAST_LINES_MAX, rest).await.unwrap_or_else(|_| {
-        Err(CliError::new("the job finished, but its last log lines were not received")
-            .hint(format!("read them with `skep service logs {service}`")))
-    })
-}
-
-fn print(message: pb::LogsMessage, last: &mut pb::LogLine) -> CliResult<()> {
-    for warning in &message.warnings {
-        out::note(warning);
-    }
-    for line in message.lines {
-        let text = [&line.text[..], b"\n"].concat();
-        match line.stderr {
-            true => out::raw_note(&text),
-            false => out::raw(&text)?,
-        }
-        *last = line;
-    }
-    Ok(())
+    relayed.map(drop)
 }
 
 /// Waits for the job's task to end. Prints the reason if no node accepts it.

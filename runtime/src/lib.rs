@@ -95,7 +95,7 @@ pub use host::plan::{
 pub use host::snapshot::Snapshot;
 #[doc(hidden)]
 pub use host::sockets::upstream_addresses;
-pub use host::stdio::LINE_MAX;
+pub use host::stdio::{LINE_MAX, LineLog};
 pub use host::stores::backend::{
     KeyPage, KeyValueStore, SqlConnection, SqlRows, SqlValue, StoreError, StoreResult, Stores,
 };

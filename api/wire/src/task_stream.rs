@@ -1,4 +1,4 @@
-//! The user's end of a stream into a running task, for the CLI, the gateway and the web UI.
+//! The user's end of a stream into a task, for the CLI, the gateway and the web UI.
 
 use std::convert::Infallible;
 use std::io;

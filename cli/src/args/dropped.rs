@@ -1,6 +1,7 @@
 //! Flags of Docker's `service create` and `service update` that mean nothing to a component: known,
 //! and refused with what to do instead.
 
+use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
 use crate::error::{CliError, CliResult};
@@ -65,13 +66,24 @@ const INIT: &str = "init";
 /// Which of them were given.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Dropped {
-    first: Option<&'static str>,
+    given: Vec<&'static str>,
+}
+
+/// Makes `--tty` an ordinary flag, for `skep run`.
+pub(super) fn with_tty(arg: Arg) -> Arg {
+    let flag = arg.action(ArgAction::SetTrue).num_args(0).require_equals(false);
+    flag.hide(false).help("Give the task a terminal")
 }
 
 impl Dropped {
+    /// Whether `--tty` was given. It is not refused after this.
+    pub(crate) fn take_tty(&mut self) -> bool {
+        self.given.extract_if(.., |name| *name == "tty").count() > 0
+    }
+
     /// Refuses the first flag that was given.
     pub(crate) fn check(&self) -> CliResult<()> {
-        let found = FLAGS.iter().find(|flag| Some(flag.0) == self.first);
+        let found = FLAGS.iter().find(|flag| self.given.contains(&flag.0));
         let Some((name, _, _, instead)) = found else { return Ok(()) };
         Err(CliError::new(format!("--{name} has no meaning for components"))
             .hint(*instead)
@@ -101,8 +113,8 @@ fn optional(arg: Arg) -> Arg {
 
 impl FromArgMatches for Dropped {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let given = |flag: &&Flag| matches.contains_id(flag.0);
-        Ok(Self { first: FLAGS.iter().find(given).map(|flag| flag.0) })
+        let given = |flag: &&Flag| matches.value_source(flag.0) == Some(ValueSource::CommandLine);
+        Ok(Self { given: FLAGS.iter().filter(given).map(|flag| flag.0).collect() })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

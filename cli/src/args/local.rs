@@ -74,7 +74,11 @@ pub(crate) struct Build {
 }
 
 #[derive(Debug, Args)]
+#[command(mut_arg("tty", super::dropped::with_tty))]
 pub(crate) struct Run {
+    /// Pass standard input to the task
+    #[arg(short, long)]
+    pub(crate) interactive: bool,
     /// Remove the job when it exits
     #[arg(long)]
     pub(crate) rm: bool,

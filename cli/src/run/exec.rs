@@ -15,23 +15,51 @@ use crate::error::{CliError, CliResult};
 use crate::{args, flags};
 
 pub(crate) async fn run(client: &Client, args: args::Exec) -> CliResult<()> {
-    let has_keys = args.tty && args.interactive;
-    if has_keys && !io::stdin().is_terminal() {
-        let error = CliError::new("the input device is not a TTY");
-        return Err(error.hint("to pass a file or a pipe, use -i without -t").code(CODE_NOT_RUN));
-    }
+    let input = Input::new(args.interactive, args.tty)?;
     let start = start(&args).map_err(|error| error.code(CODE_NOT_RUN))?;
     let open = async |_| TaskStream::open(client.task_streams(), start.clone()).await;
     let opened = crate::shell::supplied(client, tonic::Request::new(()), open).await;
     let stream = opened.map_err(|status| CliError::from(status).code(CODE_NOT_RUN))?;
+    let end = relay(stream, input).await?;
+    match end.exit_code {
+        0 => Ok(()),
+        // An exit code is one byte; the fallback at least signals failure.
+        code => Err(CliError::new(end.reason).code(u8::try_from(code).unwrap_or(CODE_NOT_RUN))),
+    }
+}
+
+/// What this process sends to a command.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Input {
+    Nothing,
+    Bytes,
+    Keys,
+}
+
+impl Input {
+    pub(super) fn new(is_interactive: bool, has_terminal: bool) -> CliResult<Self> {
+        match (is_interactive, has_terminal) {
+            (false, _) => Ok(Self::Nothing),
+            (true, false) => Ok(Self::Bytes),
+            (true, true) if io::stdin().is_terminal() => Ok(Self::Keys),
+            (true, true) => Err(CliError::new("the input device is not a TTY")
+                .hint("to pass a file or a pipe, use -i without -t")
+                .code(CODE_NOT_RUN)),
+        }
+    }
+}
+
+/// Connects this process's standard streams to `stream`, until all its output is printed.
+pub(super) async fn relay(stream: TaskStream, input: Input) -> CliResult<pb::TaskStreamEnd> {
     // The node echoes and edits the keys, and handles Ctrl-C.
-    let mut terminal = Terminal::of_stdin().filter(|_| has_keys);
+    let mut terminal = Terminal::of_stdin().filter(|_| input == Input::Keys);
     terminal.as_mut().map(Terminal::make_raw).transpose()?;
     let typed = stream::unfold(terminal::input(), |(request, mut pieces)| async move {
         request.send(()).ok()?;
         Some((pieces.recv().await?, (request, pieces)))
     });
-    let input = if args.interactive { typed.left_stream() } else { stream::empty().right_stream() };
+    let input =
+        if input == Input::Nothing { stream::empty().left_stream() } else { typed.right_stream() };
     let (texts, mut received) = mpsc::channel::<pb::CommandText>(1);
     let printing = async {
         let (mut stdout, mut stderr) = (tokio::io::stdout(), tokio::io::stderr());
@@ -44,12 +72,7 @@ pub(crate) async fn run(client: &Client, args: args::Exec) -> CliResult<()> {
         Ok::<_, CliError>(())
     };
     let relayed = stream.relay(input, texts).map_err(|it| CliError::from(it).code(CODE_NOT_RUN));
-    let (end, ()) = tokio::try_join!(relayed, printing)?;
-    match end.exit_code {
-        0 => Ok(()),
-        // An exit code is one byte; the fallback at least signals failure.
-        code => Err(CliError::new(end.reason).code(u8::try_from(code).unwrap_or(CODE_NOT_RUN))),
-    }
+    Ok(tokio::try_join!(relayed, printing)?.0)
 }
 
 fn start(args: &args::Exec) -> CliResult<pb::TaskStreamStart> {

@@ -25,7 +25,7 @@ const STATUS_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How long to wait for the job's removal. The leader completes it without this process.
 const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The code of a process that SIGPIPE ends.
-const CODE_BROKEN_PIPE: u8 = 141;
+pub(super) const CODE_BROKEN_PIPE: u8 = 141;
 
 /// The two streams of the call.
 struct Call {
@@ -42,7 +42,7 @@ pub(crate) async fn run(client: &Client, args: args::ServiceRun) -> CliResult<()
     };
     let heartbeats = send_heartbeats(call.to.clone());
     let task = tokio::select! {
-        task = attached(client, &job, &mut call) => task,
+        task = attached(client, &job, relay(&mut call)) => task,
         signal = interruption => Err(signal),
         never = heartbeats => match never {},
     };
@@ -112,9 +112,13 @@ fn lacks(subject: &str, command: &str) -> CliError {
         .hint("upgrade every manager; `skep node ls` shows the versions")
 }
 
-/// Relays the standard streams until the job's task has ended.
-async fn attached(client: &Client, job: &str, call: &mut Call) -> CliResult<Task> {
-    let (relayed, ended) = (relay(call), ended(client, job));
+/// Waits until the job's task has ended, and `relayed` has printed all its output.
+pub(super) async fn attached(
+    client: &Client,
+    job: &str,
+    relayed: impl Future<Output = CliResult<()>>,
+) -> CliResult<Task> {
+    let ended = ended(client, job);
     tokio::pin!(relayed, ended);
     tokio::select! {
         biased;

@@ -104,11 +104,12 @@ pub use write::admit::{
     admit_workload, closed_ports, missing_imports_warning, note_action, note_deed,
     note_scoped_deed, refuse_predefined, unapplied_network_changes,
 };
-pub use write::admit::{CommandJob, CommandRequest, admit_command, admit_library, is_command_job};
 #[doc(hidden)]
 pub use write::admit::{
-    StreamRequest, StreamTarget, admit_task_stream, check_exec, wake_for_stream,
+    AttachTarget, StreamRequest, StreamTarget, admit_attach, admit_task_stream, check_exec,
+    wake_for_stream,
 };
+pub use write::admit::{CommandJob, CommandRequest, admit_command, admit_library, is_command_job};
 pub use write::admit::{
     admit_abort_rollout, check_exposure, check_exposure_with_templates, may_expose_files,
     secret_templates, subscriber_updates, subscription_warnings, updated_template_users,

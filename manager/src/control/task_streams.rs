@@ -1,5 +1,5 @@
-//! Users' streams into running tasks: commands, and forwarded connections. The leader audits them, and
-//! relays each to its node as a job. It stores nothing that it relays.
+//! Users' streams into tasks: commands, attached runs and forwarded connections. The leader audits them,
+//! and relays each to its node as a job. It stores nothing that it relays.
 //!
 //! A node kills the command or resets the connection when its job ends. The job ends with the user's
 //! call, and so with the user's credential, and with this manager's leadership.
@@ -9,6 +9,7 @@ mod programs;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future;
@@ -16,7 +17,8 @@ use parking_lot::Mutex;
 use prost::Message;
 use skep_api::{Caller, CodedError, Error, ErrorKind, Result, excerpt};
 use skep_manager_core::{
-    StreamRequest, StreamTarget, View, admit_task_stream, check_exec, wake_for_stream,
+    AttachTarget, StreamRequest, StreamTarget, View, admit_attach, admit_task_stream, check_exec,
+    wake_for_stream,
 };
 use skep_wire::pb::store_job_reply::Reply;
 use skep_wire::pb::task_streams_server::{TaskStreams, TaskStreamsServer};
@@ -55,7 +57,10 @@ pub(super) struct Forward {
 #[derive(Default)]
 struct Opened {
     first: pb::TaskOutput,
-    job: Option<(RunningJob, StreamTarget)>,
+    job: Option<RunningJob>,
+    /// The task of a command or a connection.
+    reached: Option<StreamTarget>,
+    attached: Option<AttachTarget>,
     /// The end of the forward that a connection belongs to.
     forward_ended: CancellationToken,
     /// Set for the call that begins a forward.
@@ -102,6 +107,9 @@ impl TaskStreamService {
         control: &Control,
         mut start: pb::TaskStreamStart,
     ) -> std::result::Result<Opened, CodedError> {
+        if let Some(attach) = start.attach.take() {
+            return Ok(self.attach(control, start, attach).await?);
+        }
         let (mut opened, is_connection) = (Opened::default(), start.forward != 0);
         if is_connection {
             let forward = control.0.forwards.lock().get(&start.forward).cloned();
@@ -124,7 +132,7 @@ impl TaskStreamService {
         if is_connection || start.command.is_some() {
             start.target = target.task.to_string();
             let job = self.0.jobs.begin(target.node, Job::TaskStream(start)).await?;
-            opened.job = Some((job, target));
+            (opened.job, opened.reached) = (Some(job), Some(target));
             return Ok(opened);
         }
         start.target =
@@ -135,6 +143,36 @@ impl TaskStreamService {
         (opened.first.forward, opened.listing) =
             (id, Some(Listing(control.0.forwards.clone(), id, target)));
         Ok(opened)
+    }
+
+    /// Returns once the node has noted the user, so that a run that starts later misses nothing.
+    async fn attach(
+        &self,
+        control: &Control,
+        start: pb::TaskStreamStart,
+        mut attach: pb::TaskAttachment,
+    ) -> Result<Opened> {
+        let mut published = control.0.group.reader().watch();
+        let target = loop {
+            let swarm = published.borrow_and_update().view.clone();
+            let request = request(control, &swarm, &start)?;
+            if let Some(target) = admit_attach(&swarm, request, attach.is_from_start)? {
+                break target;
+            }
+            let changed = control.0.stop.run_until_cancelled(published.changed()).await;
+            changed.and_then(|it| it.ok()).ok_or_else(|| lost("the leader is stopping"))?;
+        };
+        // Without input, it shows no more than the log.
+        if attach.has_input {
+            let stores = StoreService { control: control.clone(), ..self.0.clone() };
+            stores.audit(format!("attach to the input of service {}", target.name)).await?;
+        }
+        attach.task = target.task.map(|task| task.to_string()).unwrap_or_default();
+        let mut offer = pb::TaskStreamStart::default();
+        (offer.target, offer.attach) = (target.service.to_string(), Some(attach));
+        let mut job = self.0.jobs.begin(target.node, Job::TaskStream(offer)).await?;
+        output_of(job.replies.message().await.ok().flatten().and_then(|it| it.reply))?;
+        Ok(Opened { job: Some(job), attached: Some(target), ..Opened::default() })
     }
 }
 
@@ -196,17 +234,18 @@ fn describe(start: &pb::TaskStreamStart, target: &StreamTarget) -> String {
 }
 
 async fn serve(control: &Control, user: &mut UserCall, opened: Opened) -> Result<()> {
-    let Opened { first, job, forward_ended, listing } = opened;
+    let Opened { first, job, reached, attached, forward_ended, listing } = opened;
     user.send(first)?;
     if job.is_none() && listing.is_none() {
         return Ok(());
     }
-    let (job, reached) = job.unzip();
+    let has_replied = AtomicBool::new(false);
     let mut leadership = control.0.group.watch_leadership();
     tokio::select! {
         // A revocation may first show as the end of the user's input.
-        relayed = relay(user, job) => relayed.and(control.0.role(&control.0.group.reader().view()).map(drop)),
+        relayed = relay(user, job, &has_replied) => relayed.and(control.0.role(&control.0.group.reader().view()).map(drop)),
         cause = target_end(control, listing.as_ref()) => Err(lost(&cause)),
+        error = missed_run(control, attached.as_ref(), &has_replied) => Err(error),
         never = keep_awake(control, reached.as_ref()) => match never {},
         () = forward_ended.cancelled() => Err(lost("the port forward has ended")),
         _ = leadership.wait_for(|now| now.own_term.is_none()) => Err(lost("the leader has changed")),
@@ -241,8 +280,31 @@ async fn target_end(control: &Control, listing: Option<&Listing>) -> String {
     }
 }
 
+/// Waits until an attached user has no run to expect. Output that has begun outlasts its service.
+async fn missed_run(
+    control: &Control,
+    target: Option<&AttachTarget>,
+    has_replied: &AtomicBool,
+) -> Error {
+    let mut published = control.0.group.reader().watch();
+    while let Some(target) = target.filter(|_| !has_replied.load(Ordering::Relaxed)) {
+        let end = target.end(&published.borrow_and_update().view);
+        if let Some(error) = end {
+            return error;
+        }
+        if published.changed().await.is_err() {
+            break;
+        }
+    }
+    future::pending().await
+}
+
 /// Passes messages both ways until either side leaves. Like [`Call::send`], it never waits for one.
-async fn relay(user: &mut UserCall, job: Option<RunningJob>) -> Result<()> {
+async fn relay(
+    user: &mut UserCall,
+    job: Option<RunningJob>,
+    has_replied: &AtomicBool,
+) -> Result<()> {
     let (upload, mut replies) = job.map(|job| (job.upload, job.replies)).unzip();
     let (to_node, mut queued) = mpsc::channel::<pb::TaskInput>(MESSAGES_MAX);
     let mut uploading = std::pin::pin!(async {
@@ -264,6 +326,7 @@ async fn relay(user: &mut UserCall, job: Option<RunningJob>) -> Result<()> {
             }
             Some(reply) = async { Some(replies.as_mut()?.message().await) } => {
                 let output = output_of(reply.ok().flatten().and_then(|it| it.reply))?;
+                has_replied.store(true, Ordering::Relaxed);
                 let is_last = output.end.is_some();
                 user.send(output)?;
                 if is_last {

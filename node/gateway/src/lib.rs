@@ -149,6 +149,7 @@ fn containers() -> Router<Api> {
         .route("/containers/{id}/restart", post(container::restart))
         .route("/containers/{id}/wait", post(container::wait))
         .route("/containers/{id}/attach", post(container::attach))
+        .route("/containers/{id}/resize", post(container::resize))
         .route("/containers/{id}/exec", post(exec::create))
         .route("/exec/{id}/start", post(exec::start))
         .route("/exec/{id}/resize", post(exec::resize))

@@ -1,30 +1,31 @@
 //! Logs of services, tasks and the containers that stand for tasks (semantics part 13.3).
 //!
-//! Each line is a frame: a stream byte, three zero bytes, the length and the line. No component has
-//! a terminal, so logs are always framed.
+//! Each line is a frame: a stream byte, three zero bytes, the length and the line. The log of a
+//! container with a terminal has no frames.
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::response::Response;
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
 use futures_util::future::{self, Either, FutureExt};
 use futures_util::stream::{self, Stream, StreamExt};
-use skep_api::Time;
+use skep_api::{StandardStreams, Task, Time};
 use skep_wire::pb;
 use tonic::Streaming;
 
 use crate::api::Api;
 use crate::failure::Failure;
 use crate::filters::{Params, flag, moment};
-use crate::stream::body;
 use crate::version::{FRAMES_NAMED, RequestedVersion};
 
 pub(crate) const STDOUT: u8 = 1;
 pub(crate) const STDERR: u8 = 2;
-const SYSTEM_ERROR: u8 = 3;
+pub(crate) const SYSTEM_ERROR: u8 = 3;
 /// How long the last lines of a task may arrive after its end, since they travel separately.
 const LAST_LINES_WAIT: Duration = Duration::from_secs(2);
 
@@ -64,7 +65,7 @@ pub(crate) async fn of_container(
     Path(name): Path<String>,
     params: Params,
 ) -> Result<Response, Failure> {
-    let (mut request, form) = read(&params, Details::None)?;
+    let (mut request, mut form) = read(&params, Details::None)?;
     let (task, spec) = crate::container::find(&api, &name).await?;
     request.tasks = vec![task.id.to_string()];
     if skep_api::standalone::is_marked(&spec) {
@@ -72,17 +73,37 @@ pub(crate) async fn of_container(
         let runs = rows.iter().rev().filter(|(run, _)| run.service == task.service);
         request.tasks = runs.map(|(run, _)| run.id.to_string()).collect();
     }
+    form.is_raw = StandardStreams::of(&spec).is_some_and(|it| it.has_terminal);
+    Ok(body_response(asked, form, until_end(&api, &task, request, form).await?))
+}
+
+/// The lines of `task` for an attached client.
+pub(crate) async fn of_attached(
+    api: &Api,
+    task: &Task,
+    request: pb::LogsRequest,
+    is_raw: bool,
+) -> Result<Body, Failure> {
+    let request = pb::LogsRequest { tasks: vec![task.id.to_string()], ..request };
+    until_end(api, task, request, Form { is_raw, ..Form::default() }).await
+}
+
+/// The requested lines. It follows them only until `task` has ended.
+async fn until_end(
+    api: &Api,
+    task: &Task,
+    mut request: pb::LogsRequest,
+    form: Form,
+) -> Result<Body, Failure> {
     request.follow &= !task.status.state.is_terminal();
-    if !request.follow {
-        return answer(&api, asked, request, form).await;
-    }
-    let response = answer(&api, asked, request, form).await?;
+    let (follows, lines) = (request.follow, lines(api, request, form).await?);
+    let (api, task) = (api.clone(), task.clone());
     let end = async move {
         if crate::container::ended(&api, &task, None).await.is_err() {
             future::pending::<()>().await;
         }
     };
-    Ok(response.map(|body| until_quiet_after(end.boxed(), body)))
+    Ok(if follows { until_quiet_after(end.boxed(), lines) } else { lines })
 }
 
 /// Ends `body` at its first pause after `end`.
@@ -107,8 +128,9 @@ enum Details {
 }
 
 /// How lines are shown.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Form {
+    is_raw: bool,
     timestamps: bool,
     /// Set if details are requested.
     details: Option<Details>,
@@ -130,6 +152,7 @@ fn read(params: &Params, details: Details) -> Result<(pb::LogsRequest, Form), Fa
         ..Default::default()
     };
     let form = Form {
+        is_raw: false,
         timestamps: flag(params, "timestamps"),
         details: flag(params, "details").then_some(details),
         until_ns: moment(params, "until")?,
@@ -143,12 +166,19 @@ async fn answer(
     request: pb::LogsRequest,
     form: Form,
 ) -> Result<Response, Failure> {
-    let content_type = stream_type(asked, false);
+    Ok(body_response(asked, form, lines(api, request, form).await?))
+}
+
+fn body_response(asked: RequestedVersion, form: Form, lines: Body) -> Response {
+    ([(header::CONTENT_TYPE, stream_type(asked, form.is_raw))], lines).into_response()
+}
+
+async fn lines(api: &Api, request: pb::LogsRequest, form: Form) -> Result<Body, Failure> {
     if request.tasks.is_empty() && request.services.is_empty() {
-        return Ok(body(content_type, stream::empty()));
+        return Ok(Body::empty());
     }
     let lines = api.logs().read(request).await?.into_inner();
-    Ok(body(content_type, frames(lines, form)))
+    Ok(Body::from_stream(frames(lines, form).map(Ok::<_, Infallible>)))
 }
 
 /// The content type of output with frames, or without.
@@ -183,7 +213,7 @@ fn frames(lines: Streaming<pb::LogsMessage>, form: Form) -> impl Stream<Item = V
                 Err(status) => {
                     reader.lines = None;
                     let text = format!("Error grabbing logs: {}\n", status.message());
-                    return Some((framed(SYSTEM_ERROR, text.as_bytes()), reader));
+                    return Some((form.framed(SYSTEM_ERROR, text.into_bytes()), reader));
                 }
             }
         }
@@ -211,7 +241,11 @@ impl Form {
         }
         text.extend_from_slice(&line.text);
         text.push(b'\n');
-        framed(if line.stderr { STDERR } else { STDOUT }, &text)
+        self.framed(if line.stderr { STDERR } else { STDOUT }, text)
+    }
+
+    fn framed(self, stream: u8, text: Vec<u8>) -> Vec<u8> {
+        if self.is_raw { text } else { framed(stream, &text) }
     }
 }
 
@@ -241,11 +275,11 @@ mod tests {
 
     #[test]
     fn a_line_is_a_frame() {
-        let plain = Form { timestamps: false, details: None, until_ns: None };
+        let plain = Form::default();
         assert_eq!(plain.frame(&line(false)), b"\x01\0\0\0\0\0\0\x06hello\n");
         assert_eq!(plain.frame(&line(true)), b"\x02\0\0\0\0\0\0\x06hello\n");
         let text = |form: Form| String::from_utf8(form.frame(&line(false))[8..].to_vec());
-        let full = Form { timestamps: true, details: Some(Details::Swarm), until_ns: None };
+        let full = Form { timestamps: true, details: Some(Details::Swarm), ..plain };
         assert_eq!(
             text(full).expect("text"),
             "1970-01-01T00:00:01.500000000Z com.docker.swarm.node.id=n1,\

@@ -19,7 +19,7 @@ const fn known(method: &'static str, path: &'static str, instead: &'static str) 
     Endpoint { method, path, instead }
 }
 
-const KNOWN: [Endpoint; 20] = [
+const KNOWN: [Endpoint; 19] = [
     known("POST", "/networks/*/connect", "skep service update --network-add"),
     known("POST", "/networks/*/disconnect", "skep service update --network-rm"),
     known("PUT", "/volumes/*", ""),
@@ -32,7 +32,6 @@ const KNOWN: [Endpoint; 20] = [
     known("POST", "/containers/*/rename", ""),
     known("POST", "/containers/*/update", "skep service update"),
     known("GET", "/containers/*/attach/ws", "skep service logs -f"),
-    known("POST", "/containers/*/resize", ""),
     known("GET", "/containers/*/top", ""),
     known("GET", "/containers/*/changes", ""),
     known("GET", "/containers/*/export", ""),

@@ -38,6 +38,11 @@ pub trait Console: Send + Sync {
     fn is_closed(&self) -> bool {
         false
     }
+
+    /// Whether its output waits for the rate limit of a log.
+    fn is_throttled(&self) -> bool {
+        false
+    }
 }
 
 /// A writer to one of the console's outputs.

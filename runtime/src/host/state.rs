@@ -49,11 +49,11 @@ pub(crate) struct State {
 impl State {
     fn new(task: &Arc<Task>) -> Self {
         let mut wasi = wasi_builder(task);
-        if let Some(stdin) = &task.streams.stdin {
+        if task.open_stdin {
+            wasi.stdin(OpenStdin(task.stops.requested.clone()));
+        } else if let Some(stdin) = &task.streams.stdin {
             stdin.read_ahead();
             wasi.stdin(stdin.clone());
-        } else if task.open_stdin {
-            wasi.stdin(OpenStdin(task.stops.requested.clone()));
         }
         let (args, env, _) = task.command();
         wasi.args(args).envs(env).stdout(task.streams.output(task, OutputStream::Stdout));

@@ -123,6 +123,34 @@ impl LineWriter {
     }
 }
 
+/// Splits both outputs of a task whose [`Console`] also writes its log.
+pub struct LineLog([LineWriter; 2]);
+
+impl LineLog {
+    /// Writes the lines to `output`.
+    pub fn new(output: &Arc<dyn Output>) -> Self {
+        let (streams, throttle) =
+            ([OutputStream::Stdout, OutputStream::Stderr], LogThrottle::new());
+        Self(streams.map(|stream| LineWriter::new(stream, output.clone(), throttle.clone())))
+    }
+
+    /// Only throttled bytes count against [`LOG_RATE_MAX`](crate::LOG_RATE_MAX).
+    pub fn write(&self, stream: OutputStream, bytes: &[u8], is_throttled: bool) {
+        let writer = &self.0[usize::from(stream == OutputStream::Stderr)];
+        if is_throttled { writer.feed(bytes) } else { writer.lines.lock().feed(bytes) }
+    }
+
+    /// How long to wait before the next write; `None` if it may proceed now.
+    pub fn wait(&self) -> Option<Duration> {
+        self.0[0].wait()
+    }
+
+    /// Writes the unfinished lines.
+    pub fn flush(&self) {
+        self.0.iter().for_each(|writer| writer.lines.lock().flush());
+    }
+}
+
 struct Lines {
     stream: OutputStream,
     output: Arc<dyn Output>,
@@ -171,13 +199,17 @@ impl Lines {
             self.unfinished = Vec::new();
         }
     }
+
+    fn flush(&mut self) {
+        if !self.unfinished.is_empty() {
+            self.finish();
+        }
+    }
 }
 
 impl Drop for Lines {
     fn drop(&mut self) {
-        if !self.unfinished.is_empty() {
-            self.finish();
-        }
+        self.flush();
     }
 }
 

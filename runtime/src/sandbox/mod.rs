@@ -234,7 +234,8 @@ impl Sandbox {
 
     /// Whether its output is throttled by the log rate limit.
     pub fn waits_to_write(&self) -> bool {
-        self.task.throttle.wait().is_some()
+        let console = self.task.extension.console.as_ref();
+        self.task.throttle.wait().is_some() || console.is_some_and(|it| it.is_throttled())
     }
 
     /// The memory that its guests hold.

@@ -1,8 +1,8 @@
-//! `exec` with Skep's client and Docker's, port forwards, and an attached `docker run`.
+//! `exec` with Skep's client and Docker's, port forwards, and an attached `run`.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use skep_tests::servers::{Kind, Server};
@@ -142,12 +142,9 @@ fn dockers_own_client_attaches_to_a_container_and_removes_it() -> Result<()> {
         "{client} run --rm -e A=1 files:1 env A fail 2>&1 || echo code $?
          {client} run --rm files:1 {many} | wc -l
          {client} run --name kept -e A=2 files:1 env A; {client} start -a kept
-         skep service ls --format '{{{{.Name}}}}'
-         ! {client} run --rm -i files:1 2>&1"
+         skep service ls --format '{{{{.Name}}}}'"
     );
-    let shown = shell(&daemon, &script)?;
-    ensure!(shown.starts_with("env A: 1\ncode 1\n500\nenv A: 2\nenv A: 2\nkept\n"), "{shown}");
-    ensure!(shown.contains("omit -i and -t"), "{shown}");
+    assert_eq!(shell(&daemon, &script)?, "env A: 1\ncode 1\n500\nenv A: 2\nenv A: 2\nkept\n");
 
     let refusal = shell(&daemon, &format!("! {client} run --network nope files:1 2>&1"))?;
     ensure!(refusal.contains("network nope not found"), "{refusal}");
@@ -160,6 +157,99 @@ fn dockers_own_client_attaches_to_a_container_and_removes_it() -> Result<()> {
         ensure!(run.client.wait()?.code().is_some_and(|code| code > 128), "{command}");
         assert_eq!(shell(&daemon, "skep service ls --format '{{.Name}}'")?, "kept\n");
     }
+    Ok(())
+}
+
+/// Bytes in both directions, the log, a terminal, a client that leaves, and a stream that breaks.
+fn check_attached_run(client: fn(&Daemon) -> Result<String>) -> Result<()> {
+    let mut daemon = Daemon::start_swarm()?;
+    daemon.load("files", "files:1")?;
+    let client = client(&daemon)?;
+    // More than the log keeps, and than its rate limit lets pass at once.
+    let script = format!(
+        r#"head -c 6000000 /dev/urandom > sent
+           ({client} run -i --name pipe files:1 copy fail < sent || echo "code $?" >&2) 2>&1 >got
+           echo 'copy : 6000000' | cat sent - | cmp - got
+           skep service logs --raw --tail 1 pipe | tail -c 15
+           {client} run --rm files:1 copy tty < sent"#
+    );
+    assert_eq!(shell(&daemon, &script)?, "code 1\ncopy : 6000000\ncopy : 0\ntty : false false\n");
+
+    let mut user = on_terminal(&format!("{client} run --rm -it files:1 tty ask Name? wait"))?;
+    user.answer("Name?", "Adx\x7fa\r")?;
+    user.answer("ask Name?: Ada\r\n", "\x03")?;
+    let shown = user.expect("echoe")?;
+    ensure!(shown.contains("tty : true true\r\n") && shown.contains("code 130\r\n"), "{shown:?}");
+    ensure!(shown.contains(" icanon iexten echo "), "the terminal is still raw: {shown:?}");
+
+    // The task writes more than all buffers hold, to a client that is killed without having read it.
+    let mount = "--mount type=volume,source=data,target=/data";
+    let big = "x".repeat(100_000);
+    shell(&daemon, &format!("{client} run --rm {mount} files:1 write /data/big {big}"))?;
+    let line = format!(
+        "exec {client} run --name left {mount} files:1 {}args",
+        "cat /data/big ".repeat(30)
+    );
+    let mut left = Command::new("sh").args(["-c", &line]).stdout(Stdio::piped()).spawn()?;
+    left.stdout.as_mut().context("no output")?.read_exact(&mut [0])?;
+    left.kill()?;
+    left.wait()?;
+    let last = || shell(&daemon, "skep service logs --raw --tail 1 left | cut -c -20");
+    wait_for("the task's last line", last, |line| line == "args : 62\n")?;
+
+    let mut cut = start(&format!("{client} run --name cut files:1 wait"))?;
+    cut.expect("waits")?;
+    daemon.kill()?;
+    ensure!(matches!(cut.client.wait()?.code(), Some(1 | 125)), "{}", cut.expect("")?);
+    Ok(())
+}
+
+#[test]
+fn an_attached_run_is_whole_or_fails() -> Result<()> {
+    check_attached_run(skep)
+}
+
+#[test]
+fn an_attached_run_of_dockers_own_client_is_whole_or_fails() -> Result<()> {
+    check_attached_run(|daemon| Ok(docker(daemon)))
+}
+
+#[test]
+fn a_task_never_takes_a_cut_input_for_the_whole() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    daemon.load("files", "files:1")?;
+    let mut user = start(&format!("{} run -i --name import files:1 copy", skep(&daemon)?))?;
+    user.answer("", "part\n")?;
+    user.expect("part")?;
+    user.client.kill()?;
+    let status = || shell(&daemon, "skep service ps --no-trunc import");
+    wait_for("the task's failure", status, |it| it.contains("its input was cut off"))?;
+    assert_eq!(shell(&daemon, "skep service logs --raw import")?, "part\n");
+    Ok(())
+}
+
+#[test]
+fn dockers_own_client_attaches_to_a_task_that_runs() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    daemon.load("files", "files:1")?;
+    let client = docker(&daemon);
+    let script = format!(
+        "{client} run -di --name open files:1 ask One? ask Two? >/dev/null
+         echo a | {client} attach open >/dev/null &
+         until skep logs open | grep -q 'One?: a'; do sleep 0.05; done
+         echo b | {client} attach open | tail -c 12; wait
+         {client} run -t --name keys files:1 tty; {client} logs keys"
+    );
+    assert_eq!(shell(&daemon, &script)?, "ask Two?: b\ntty : true true\r\ntty : true true\n");
+    // A service's task has only its log.
+    shell(&daemon, "skep service create -q --name app --stop-grace-period 1ms files:1 wait")?;
+    wait_for("the line", || shell(&daemon, "skep logs app"), |log| log.contains("waits"))?;
+    let attach = "http://docker/containers/app.1/attach?logs=1&stream=1&stdout=1";
+    let socket = daemon.host().replace("unix://", "");
+    let mut user = start(&format!("curl -sN --unix-socket {socket} -X POST '{attach}'"))?;
+    user.expect("wait : waits\n")?;
+    shell(&daemon, "skep service rm app")?;
+    ensure!(user.client.wait()?.success(), "the attach did not end with the task");
     Ok(())
 }
 

@@ -1,5 +1,5 @@
 //! Connects the task of `skep service run` to its user, through the leader. Nothing is logged.
-//! `exec` and port forwards use the same [`Streams`].
+//! `exec`, attached runs and port forwards use the same [`Streams`].
 //!
 //! The task is killed when the connection ends. Its input does not end then, because the command would
 //! take the part that it has read for the whole.
@@ -36,7 +36,8 @@ pub(super) struct Streams {
     typed: mpsc::Sender<Vec<u8>>,
     /// The flag is set from a request until its piece is taken, so that a read may be cancelled.
     input: Mutex<(mpsc::Receiver<Vec<u8>>, bool)>,
-    lost: CancellationToken,
+    /// Cancelled when the user is gone. Cancelling it breaks the stream.
+    pub(super) lost: CancellationToken,
 }
 
 #[derive(Default)]

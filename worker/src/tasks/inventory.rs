@@ -12,6 +12,7 @@ use skep_runtime::{RequestCounts, SandboxStats};
 use tokio::sync::Notify;
 
 use crate::tasks::engine::Running;
+use crate::tasks::streams::consoles::Consoles;
 
 /// A task's resource usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,6 +87,7 @@ pub(crate) struct Present {
     state: Mutex<State>,
     /// Signals that a watched task may have begun to run.
     watch_began: Notify,
+    pub(crate) consoles: Consoles,
 }
 
 #[derive(Default)]

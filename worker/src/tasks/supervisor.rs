@@ -497,6 +497,7 @@ impl<E: Engine> Supervisor<E> {
     async fn end_all(mut self) {
         // Refuses further locks.
         drop(self.updates);
+        self.parts.present.consoles.disconnect();
         self.parts.publisher.close().await;
         let ends = std::mem::take(&mut self.tasks).into_iter().map(|(id, entry)| {
             let fabric = self.parts.fabric.clone();

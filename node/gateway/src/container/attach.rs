@@ -1,32 +1,39 @@
-//! `POST /containers/{id}/attach`: the output of a container's run, from its log. This request also
-//! applies `AutoRemove`, because it knows when the log has been read.
+//! `POST /containers/{id}/attach`: the standard streams of a container's run. This request also
+//! applies `AutoRemove`, because it knows when the output has been delivered.
+//!
+//! Only a manager reaches those streams, and only of a task that `run` has started. Any other attach
+//! shows the task's log.
 
 use std::pin::pin;
 
 use axum::Extension;
+use axum::body::Body;
 use axum::extract::{Path, State};
+use axum::http::StatusCode;
 use axum::response::Response;
-use futures_util::future::{self, Either};
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::{TryStreamExt, future};
 use skep_api::standalone::{is_marked, is_removed_on_stop, start_outcome};
-use skep_api::{Id, Service, ServiceSpec, Task};
+use skep_api::{Id, Service, StandardStreams, Task};
 use skep_wire::pb;
+use skep_wire::task_stream::TaskStream;
 
 use super::removal::{self, Reader};
-use super::upgrade::{Format, Output, Streams, Upgrade, respond};
-use super::{ended, find, standalone};
+use super::upgrade::{Format, Input, Output, Streams, Upgrade, respond};
+use super::{Row, ended, find, standalone};
 use crate::api::Api;
 use crate::failure::Failure;
 use crate::filters::{Params, flag};
+use crate::logs;
 use crate::source::Source;
 use crate::version::RequestedVersion;
 
-/// Copies a task's log lines, each once over several reads.
-struct Copier {
-    api: Api,
-    request: pb::LogsRequest,
-    /// The time of the last copied line, and how many had that time.
-    position: (u64, usize),
+/// A client's stream into the current or the next run of a container.
+struct Attached {
+    stream: TaskStream,
+    input: Input,
+    reader: Reader,
+    /// The earlier tasks, if the container is stopped.
+    earlier: Option<Vec<Task>>,
 }
 
 pub(crate) async fn attach(
@@ -36,102 +43,127 @@ pub(crate) async fn attach(
     params: Params,
     upgrade: Upgrade,
 ) -> Result<Response, Failure> {
-    let (task, spec) = find(&api, &name).await?;
-    if flag(&params, "stdin") {
-        return Err(Failure::invalid("a container has no standard input: use `docker exec -i`"));
-    }
+    let row = find(&api, &name).await?;
+    let (task, spec) = &row;
     let (stdout, stderr) = (flag(&params, "stdout"), flag(&params, "stderr"));
     let (has_past, follows) = (flag(&params, "logs"), flag(&params, "stream"));
-    let tasks = vec![task.id.to_string()];
-    let request = pb::LogsRequest { tasks, stdout, stderr, ..Default::default() };
-    let mut copier = Copier { api: api.clone(), request, position: (0, 0) };
-    let is_stopped = is_marked(&spec) && (task.node.is_none() || task.status.state.is_terminal());
-    let earlier = match is_stopped && follows {
-        true => Some(standalone::tasks(&api, task.service).await?),
-        false if has_past => None,
-        false => copier.skip_past().await.map(|()| None)?,
-    };
-    let (reader, format) = (Reader::new(task.service), Format { is_raw: false, stdout, stderr });
-    Ok(respond((upgrade, version), format, move |mut streams: Streams| async move {
-        let output = &mut streams.output;
-        let copied = match follows {
-            true => copier.follow((task, spec), earlier, reader, output).await,
-            false => copier.copy(None::<future::Pending<()>>, output).await,
-        };
-        // Another request may have removed the container.
-        if let Some(failure) = copied.err().filter(|it| !it.is_not_found()) {
-            output.report(failure.message()).await;
+    let settings = StandardStreams::of(spec);
+    let format = Format { is_raw: settings.is_some_and(|it| it.has_terminal), stdout, stderr };
+    // As in Docker, a container without input ignores the client's.
+    let has_input = flag(&params, "stdin") && settings.is_some_and(|it| it.has_input);
+    let is_local = Source::of(&api).await?.is_local();
+    if has_input && is_local {
+        return Err(Failure::invalid("a worker cannot attach input: connect to a manager"));
+    }
+    let can_run = is_marked(spec) || !task.status.state.is_terminal();
+    let attached = match settings.filter(|_| follows && can_run && !is_local) {
+        Some(settings) => {
+            Some(Attached::open(&api, &row, settings, has_input && upgrade.has_input()).await?)
         }
-        streams.close().await;
+        None => None,
+    };
+    let (follow, tail) = (follows && attached.is_none(), (!has_past).then_some(0));
+    let request = pb::LogsRequest { follow, tail, stdout, stderr, ..Default::default() };
+    let log = match (follow || has_past) && (stdout || stderr) && task.node.is_some() {
+        true => logs::of_attached(&api, task, request, format.is_raw).await?,
+        false => Body::empty(),
+    };
+    Ok(respond((upgrade, version), format, move |mut streams: Streams| async move {
+        // A client that has left is noticed again below.
+        let _ = forward(log, &mut streams.output).await;
+        match attached {
+            Some(attached) => attached.serve(&api, &row, streams).await,
+            None => streams.close().await,
+        }
     }))
 }
 
-impl Copier {
-    /// Copies the output of `task`, or of the first one after the `earlier` ones, until it has ended.
-    async fn follow(
-        &mut self,
-        (mut task, spec): (Task, ServiceSpec),
-        earlier: Option<Vec<Task>>,
-        reader: Reader,
-        output: &mut Output,
-    ) -> Result<(), Failure> {
-        // Only the removal outlasts the client.
-        let (api, removes) = (self.api.clone(), is_removed_on_stop(&spec));
-        if let Some(earlier) = earlier {
-            let next = next_run(&api, task.service, &earlier);
-            task = if removes { next.await? } else { output.unless_left(next).await?? };
-            self.request.tasks = vec![task.id.to_string()];
-        }
-        let mut end = pin!(future::maybe_done(ended(&api, &task, None)));
-        // The last read reports failures.
-        let _ = self.copy(Some(end.as_mut()), output).await;
-        match removes {
-            true => end.as_mut().await,
-            false => output.unless_left(end.as_mut()).await?,
-        }
-        let exit = end.take_output().transpose()?.and_then(|task| task.status.exit);
-        let copied = self.copy(None::<future::Pending<()>>, output).await;
-        drop(reader);
-        // The request that starts a container removes it if that fails.
-        if removes && exit.is_some() {
-            removal::remove(&api, task.service).await?;
-        }
-        copied
+/// `POST /containers/{id}/resize`: changes nothing, because WASI cannot tell a task the size.
+pub(crate) async fn resize(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+) -> Result<StatusCode, Failure> {
+    find(&api, &name).await.map(|_| StatusCode::OK)
+}
+
+async fn forward(log: Body, output: &mut Output) -> Result<(), Failure> {
+    let mut pieces = log.into_data_stream();
+    while let Ok(Some(piece)) = output.unless_left(pieces.try_next()).await? {
+        output.send(&piece).await?;
+    }
+    Ok(())
+}
+
+impl Attached {
+    async fn open(
+        api: &Api,
+        (task, spec): &Row,
+        settings: StandardStreams,
+        has_input: bool,
+    ) -> Result<Self, Failure> {
+        let is_stopped = task.node.is_none() || task.status.state.is_terminal();
+        let earlier = match is_stopped && is_marked(spec) {
+            true => Some(standalone::tasks(api, task.service).await?),
+            false => None,
+        };
+        let (mut start, mut attach) =
+            (pb::TaskStreamStart::default(), pb::TaskAttachment::default());
+        attach.has_input = has_input;
+        (start.target, start.attach) = (task.service.to_string(), Some(attach));
+        let opened = TaskStream::open(api.task_streams(), start).await;
+        let stream = opened.map_err(|status| Failure::from(status).with_hint_in_message())?;
+        let input = match (has_input, settings.has_terminal) {
+            (false, _) => Input::Nothing,
+            (true, true) => Input::Keys,
+            (true, false) => Input::Lasting,
+        };
+        Ok(Self { stream, input, reader: Reader::new(task.service), earlier })
     }
 
-    async fn skip_past(&mut self) -> Result<(), Failure> {
-        let request = pb::LogsRequest { tail: Some(1), ..self.request.clone() };
-        let mut messages = self.api.logs().read(request).await?.into_inner();
-        while let Some(message) = messages.message().await? {
-            self.position = message.lines.last().map_or(self.position, |it| (it.at_ns + 1, 0));
-        }
-        Ok(())
-    }
-
-    /// With `until`, it follows the log until then.
-    async fn copy(
-        &mut self,
-        until: Option<impl Future>,
-        output: &mut Output,
-    ) -> Result<(), Failure> {
-        let ((since, mut repeated), follow) = (self.position, until.is_some());
-        let request =
-            pb::LogsRequest { follow, since_ns: since.checked_sub(1), ..self.request.clone() };
-        let until = until.map_or(Either::Left(future::pending()), Either::Right);
-        let mut messages =
-            pin!(self.api.logs().read(request).await?.into_inner().take_until(until));
-        while let Some(message) = output.unless_left(messages.try_next()).await?? {
-            for line in message.lines.into_iter().filter(|line| line.at_ns >= since) {
-                if line.at_ns == since && repeated > 0 {
-                    repeated -= 1;
-                    continue;
+    /// Relays until the run has ended or the client has left. Only the removal outlasts the client.
+    async fn serve(self, api: &Api, (task, spec): &Row, mut streams: Streams) {
+        let Self { stream, input, reader, earlier } = self;
+        let mut end = pin!(future::maybe_done(async {
+            match &earlier {
+                Some(earlier) => {
+                    ended(api, &next_run(api, task.service, earlier).await?, None).await
                 }
-                let earlier = if line.at_ns == self.position.0 { self.position.1 } else { 0 };
-                self.position = (line.at_ns, earlier + 1);
-                output.write(line.stderr, &[&line.text[..], b"\n"].concat()).await?;
+                None => ended(api, task, None).await,
             }
+        }));
+        let not_run = async {
+            end.as_mut().await;
+            let last = end.as_mut().output_mut().and_then(|it| it.as_ref().ok());
+            if !last.is_some_and(|it| it.status.state.is_terminal() && it.status.exit.is_none()) {
+                future::pending::<()>().await;
+            }
+        };
+        let broken = tokio::select! {
+            relayed = streams.relay(stream, input) => relayed.ok().and_then(Result::err),
+            () = not_run => None,
+        };
+        // A container that was removed without a run has no output.
+        if let Some(failure) = broken.filter(|it| !it.is_not_found()) {
+            let message = format!("the output is incomplete: {}", failure.message());
+            reader.fail(&message);
+            streams.output.fail(&message).await;
         }
-        Ok(())
+        drop(reader);
+        let removal = async {
+            if is_removed_on_stop(spec) {
+                end.as_mut().await;
+                // The request that starts a container removes it if that fails.
+                if end
+                    .as_mut()
+                    .take_output()
+                    .is_some_and(|it| it.is_ok_and(|it| it.status.exit.is_some()))
+                {
+                    // A caller that may not remove it leaves that to one that may.
+                    let _ = removal::remove(api, task.service).await;
+                }
+            }
+        };
+        tokio::join!(streams.close(), removal);
     }
 }
 

@@ -12,7 +12,8 @@ use axum::response::IntoResponse;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use skep_api::{
-    Id, PortConfig, Protocol, STACK_LABEL, Service, ServiceOptions, excerpt, standalone,
+    Id, PortConfig, Protocol, STACK_LABEL, Service, ServiceOptions, StandardStreams, excerpt,
+    standalone,
 };
 use skep_wire::pb;
 
@@ -24,10 +25,8 @@ use crate::filters::Params;
 use crate::json::Json;
 use crate::service::{Read, read_new};
 
-const NO_INPUT: &str = "omit -i and -t, or use `docker run --detach` and then `docker exec -it`";
 /// The fields that are unsafe to ignore, with the fix.
-const REFUSED: [(&str, &str); 7] = [
-    ("/AttachStdin", NO_INPUT),
+const REFUSED: [(&str, &str); 6] = [
     ("/NetworkDisabled", "use an internal network"),
     ("/HostConfig/Privileged", "a component can access only what its spec grants"),
     ("/HostConfig/VolumesFrom", "mount a named volume in both"),
@@ -93,9 +92,10 @@ fn read(mut body: Value, headers: &HeaderMap) -> Result<Read, Failure> {
         return Err(Failure::invalid(format!("{field} is not supported: {fix}")));
     }
     let is_attached = ["AttachStdout", "AttachStderr"].iter().any(|field| is_set(&body[field]));
-    if is_attached && is_set(&body["Tty"]) {
-        return Err(Failure::invalid(format!("Tty is not supported: {NO_INPUT}")));
-    }
+    let [has_input, is_once, has_terminal] =
+        ["OpenStdin", "StdinOnce", "Tty"].map(|it| is_set(&body[it]));
+    // As in Docker, the input of a terminal outlasts its clients.
+    let is_input_once = has_input && is_once && !has_terminal;
     let host: Host = body.get("HostConfig").cloned().map(typed).transpose()?.unwrap_or_default();
     let created = take_created_binds(&mut body);
     let service = as_service(&mut body, &host)?;
@@ -110,6 +110,7 @@ fn read(mut body: Value, headers: &HeaderMap) -> Result<Read, Failure> {
     }
     // A client may have copied it from another container.
     spec.task.component.labels.remove(standalone::CREATED_BINDS);
+    spec.task.component.labels.remove(StandardStreams::LABEL);
     let mut options = spec.task.component.labels.clone();
     for mount in std::mem::take(&mut spec.task.component.mounts) {
         match created.iter().any(|it| Path::new(it) == Path::new(&mount.target)) {
@@ -131,6 +132,7 @@ fn read(mut body: Value, headers: &HeaderMap) -> Result<Read, Failure> {
     spec.labels.extend(options);
     let mark = if host.auto_remove { standalone::REMOVE } else { standalone::KEEP };
     spec.task.component.labels.insert(standalone::LABEL.to_owned(), mark.to_owned());
+    StandardStreams { has_input, is_input_once, has_terminal, awaits_user: false }.mark(&mut spec);
     if host.auto_remove && !is_attached {
         warnings.push(standalone::REMOVE_WARNING.to_owned());
     }
@@ -236,7 +238,11 @@ fn port(target: &str, binding: &Binding) -> Result<PortConfig, Failure> {
 }
 
 fn unused(body: &Value) -> impl Iterator<Item = &String> {
-    const KNOWN: [&str; 11] = [
+    const KNOWN: [&str; 15] = [
+        "AttachStdin",
+        "OpenStdin",
+        "StdinOnce",
+        "Tty",
         "AttachStdout",
         "AttachStderr",
         "HostConfig",

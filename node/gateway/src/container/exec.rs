@@ -3,22 +3,19 @@
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
-use std::io;
 
 use axum::Extension;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use futures_util::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::json;
 use skep_api::{Id, Task, excerpt, map_of};
 use skep_wire::pb;
-use skep_wire::task_stream::{TaskStream, pieces};
-use tokio::sync::mpsc;
+use skep_wire::task_stream::TaskStream;
 
-use super::upgrade::{Format, Streams, Upgrade, respond};
+use super::upgrade::{self, Format, Streams, Upgrade, respond};
 use super::{find, id_of};
 use crate::api::Api;
 use crate::body::Input;
@@ -112,7 +109,7 @@ pub(crate) async fn start(
     upgrade: Upgrade,
     Input(start): Input<Start>,
 ) -> Result<Response, Failure> {
-    let mut exec = with_exec(&id, |exec| {
+    let exec = with_exec(&id, |exec| {
         let before = exec.clone();
         if exec.phase == Phase::Created {
             exec.phase = Phase::Running;
@@ -126,13 +123,18 @@ pub(crate) async fn start(
     let mut started = Started(id, Phase::Created);
     let stream = exec.open(&api, false).await?;
     started.1 = Phase::Exited(CODE_FAILED);
-    exec.config.attach_stdin &= upgrade.has_input() && !start.detach;
+    let has_input = exec.config.attach_stdin && upgrade.has_input() && !start.detach;
+    let input = match (has_input, exec.config.tty) {
+        (false, _) => upgrade::Input::Nothing,
+        (true, false) => upgrade::Input::Bytes,
+        (true, true) => upgrade::Input::Keys,
+    };
     let (stdout, stderr) = (exec.config.attach_stdout, exec.config.attach_stderr);
     let format = Format { is_raw: start.tty, stdout, stderr };
     let serve = move |mut streams: Streams| async move {
-        let (code, reason) = match relay(stream, &exec.config, &mut streams).await {
-            Ok(end) => (end.exit_code, end.reason),
-            Err(failure) => (CODE_FAILED, failure.message().to_owned()),
+        let (code, reason) = match streams.relay(stream, input).await {
+            Ok(Ok(end)) => (end.exit_code, end.reason),
+            Ok(Err(failure)) | Err(failure) => (CODE_FAILED, failure.message().to_owned()),
         };
         // The client requests the code as soon as the output ends.
         started.finish(code);
@@ -210,38 +212,6 @@ impl Drop for Started {
         // A running command is never forgotten.
         let _ = with_exec(&self.0, |exec| exec.phase = self.1);
     }
-}
-
-async fn relay(
-    stream: TaskStream,
-    config: &Config,
-    Streams { input, output }: &mut Streams,
-) -> Result<pb::TaskStreamEnd, Failure> {
-    // A terminal's input ends only when the client is gone.
-    let hangup = config.tty.then(|| Err(io::Error::other("the terminal was closed")));
-    let input = match config.attach_stdin {
-        true => pieces(input).chain(stream::iter(hangup)).boxed(),
-        false => stream::empty().boxed(),
-    };
-    let (texts, mut received) = mpsc::channel::<pb::CommandText>(1);
-    let printing = async {
-        // Output that the client has not requested must not keep it from being checked.
-        let is_attached = |stderr| if stderr { config.attach_stderr } else { config.attach_stdout };
-        loop {
-            let next = async {
-                loop {
-                    match received.recv().await {
-                        Some(text) if !is_attached(text.stderr) => {}
-                        next => return next,
-                    }
-                }
-            };
-            let Some(text) = output.unless_left(next).await? else { return Ok::<_, Failure>(()) };
-            output.write(text.stderr, &text.data).await?;
-        }
-    };
-    // A failed relay lets the last frame be completed.
-    Ok(tokio::try_join!(stream.relay(input, texts).map(Ok), printing)?.0?)
 }
 
 fn with_exec<T>(id: &str, apply: impl FnOnce(&mut Exec) -> T) -> Result<T, Failure> {

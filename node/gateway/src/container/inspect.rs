@@ -378,6 +378,7 @@ impl Container {
 impl Config {
     fn new(task: &Task, spec: &ServiceSpec) -> Self {
         let component = &spec.task.component;
+        let streams = skep_api::StandardStreams::of(spec).unwrap_or_default();
         let entrypoint = Some(component.command.clone()).filter(|words| !words.is_empty());
         Self {
             hostname: component.hostname.clone(),
@@ -386,9 +387,9 @@ impl Config {
             attach_stdin: false,
             attach_stdout: false,
             attach_stderr: false,
-            tty: false,
-            open_stdin: false,
-            stdin_once: false,
+            tty: streams.has_terminal,
+            open_stdin: streams.has_input,
+            stdin_once: streams.is_input_once,
             env: component.env.clone(),
             cmd: component.args.clone(),
             image: component.image.clone(),

@@ -19,7 +19,7 @@ mod stats;
 mod stop;
 mod upgrade;
 
-pub(crate) use self::attach::attach;
+pub(crate) use self::attach::{attach, resize};
 pub(crate) use self::create::create;
 pub(crate) use self::id::{container_id, task_of};
 pub(crate) use self::standalone::start;

@@ -2,9 +2,9 @@
 //! exit code. No loop applies `AutoRemove`: a request that attaches to, stops or awaits the container does.
 
 use std::collections::VecDeque;
-use std::sync::LazyLock;
-use std::time::Duration;
 
+use axum::http::StatusCode;
+use futures_util::future;
 use parking_lot::Mutex;
 use skep_api::standalone::current;
 use skep_api::{Id, Service};
@@ -17,35 +17,49 @@ use crate::failure::Failure;
 
 /// The removals that are remembered. Each matters only to requests that were open at the time.
 const REMOVED_MAX: usize = 256;
-/// How long a removal waits for attached clients to get the last output.
-const READ_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The exit codes of the containers that were removed here, the newest first.
 static REMOVED: Mutex<VecDeque<(Id<Service>, i32)>> = Mutex::new(VecDeque::new());
 /// The container of each [`Reader`].
-static READ: LazyLock<watch::Sender<Vec<Id<Service>>>> = LazyLock::new(watch::Sender::default);
+static READERS: Mutex<Vec<(Id<Service>, ReaderState)>> = Mutex::new(Vec::new());
 
-/// Marks a container's log as being read, until it is dropped.
-pub(super) struct Reader(Id<Service>);
+/// Why a reader's stream has broken. It closes with the reader.
+type ReaderState = watch::Receiver<Option<String>>;
+
+/// Marks a client as attached to a container, until it is dropped.
+pub(super) struct Reader(watch::Sender<Option<String>>);
 
 impl Reader {
     pub(super) fn new(service: Id<Service>) -> Self {
-        READ.send_modify(|all| all.push(service));
-        Self(service)
+        let ((sender, receiver), mut all) = (watch::channel(None), READERS.lock());
+        all.retain(|it| it.1.has_changed().is_ok());
+        all.push((service, receiver));
+        Self(sender)
+    }
+
+    pub(super) fn fail(&self, message: &str) {
+        self.0.send_replace(Some(message.to_owned()));
     }
 
     pub(super) fn exists(service: Id<Service>) -> bool {
-        READ.borrow().contains(&service)
+        !Self::all(service).is_empty()
     }
-}
 
-impl Drop for Reader {
-    fn drop(&mut self) {
-        READ.send_modify(|all| {
-            if let Some(at) = all.iter().position(|it| *it == self.0) {
-                all.swap_remove(at);
-            }
+    /// Waits until the clients that are attached now have their output, or fails once one's stream
+    /// breaks. Docker's client ignores a broken stream after it has got the exit code.
+    pub(super) fn delivered(service: Id<Service>) -> impl Future<Output = Result<(), Failure>> {
+        let ends = Self::all(service).into_iter().map(async |mut reader| {
+            let broken = reader.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+            broken.map_or(Ok(()), |it| Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, it)))
         });
+        let ends = future::try_join_all(ends);
+        async { ends.await.map(drop) }
+    }
+
+    fn all(service: Id<Service>) -> Vec<ReaderState> {
+        let all = READERS.lock();
+        let open = all.iter().filter(|it| it.0 == service && it.1.has_changed().is_ok());
+        open.map(|it| it.1.clone()).collect()
     }
 }
 
@@ -55,9 +69,6 @@ pub(super) async fn remove(api: &Api, service: Id<Service>) -> Result<(), Failur
         let tasks = standalone::tasks(api, service).await?;
         if let Some(exit) = current(&tasks).and_then(|task| task.status.exit) {
             note_exit(service, exit.code);
-            let mut read = READ.subscribe();
-            let unread = read.wait_for(|all| !all.contains(&service));
-            drop(tokio::time::timeout(READ_WAIT_MAX, unread).await);
         }
         api.control().remove_service(pb::ByName { name: service.to_string() }).await?;
         Ok(())
@@ -86,4 +97,27 @@ fn note_exit(service: Id<Service>, code: i32) {
     let mut removed = REMOVED.lock();
     removed.truncate(REMOVED_MAX - 1);
     removed.push_front((service, code));
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn an_exit_code_waits_for_attached_clients_and_gives_way_to_a_broken_stream() {
+        let service = Id::from_u128(1);
+        for is_broken in [false, true] {
+            let reader = Reader::new(service);
+            let mut delivered = Box::pin(Reader::delivered(service));
+            assert!(Reader::exists(service) && delivered.as_mut().now_or_never().is_none());
+            if is_broken {
+                reader.fail("cut");
+            }
+            drop(reader);
+            assert_eq!(delivered.now_or_never().map(|it| it.is_err()), Some(is_broken));
+            assert!(!Reader::exists(service));
+        }
+    }
 }

@@ -10,6 +10,7 @@ use serde_json::json;
 use skep_api::standalone::is_marked;
 use skep_api::{ComponentSpec, Task, excerpt};
 
+use super::removal::Reader;
 use super::{Phase, container_id, find, name_of, phase, removal, standalone};
 use crate::api::Api;
 use crate::failure::Failure;
@@ -142,10 +143,12 @@ pub(crate) async fn wait(
         true => Some(standalone::tasks(&api, task.service).await?),
         false => None,
     };
+    let delivered = Reader::delivered(task.service);
     // Clients wait for the headers before they start or stop the container.
     let exit = futures_util::stream::once(async move {
         let code = if is_marked(&spec) && is_for_later {
-            standalone::next_exit(&api, (task.service, &spec), earlier).await
+            let exit = standalone::next_exit(&api, (task.service, &spec), earlier);
+            tokio::try_join!(exit, delivered).map(|(code, ())| code)
         } else {
             ended(&api, &task, None).await.map(|last| {
                 let removed = removal::exit_before_removal(last.service);

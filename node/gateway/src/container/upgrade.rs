@@ -10,13 +10,16 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use futures_util::{FutureExt, StreamExt, stream};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use skep_wire::task_stream::pieces;
+use skep_wire::pb;
+use skep_wire::task_stream::{TaskStream, pieces};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::sync::mpsc;
 
 use crate::failure::Failure;
-use crate::logs::{STDERR, STDOUT, framed, stream_type};
+use crate::logs::{STDERR, STDOUT, SYSTEM_ERROR, framed, stream_type};
 use crate::version::RequestedVersion;
 
 /// The output that waits for a client that did not request an upgrade.
@@ -27,6 +30,9 @@ const DRAIN_MAX: Duration = Duration::from_secs(5);
 const PROBE_PERIOD: Duration = Duration::from_secs(1);
 /// Docker's SDK for Python loses the output that it reads together with the response's head.
 const PYTHON_PAUSE: Duration = Duration::from_millis(100);
+
+/// The pause for each byte of output that a client has left behind: about the rate limit of a log.
+const DISCARD_PAUSE: Duration = Duration::from_micros(1);
 
 /// How a client wants to get its streams.
 pub(crate) struct Upgrade {
@@ -43,9 +49,19 @@ pub(super) struct Format {
     pub(super) stderr: bool,
 }
 
+/// What a client sends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Input {
+    Nothing,
+    Bytes,
+    /// Bytes that are also delivered after the client has closed the connection.
+    Lasting,
+    Keys,
+}
+
 /// The client's connection.
 pub(super) struct Streams {
-    pub(super) input: Box<dyn AsyncRead + Send + Unpin>,
+    input: Box<dyn AsyncRead + Send + Unpin>,
     pub(super) output: Output,
 }
 
@@ -106,6 +122,38 @@ impl Streams {
         Self { input: Box::new(input), output: Output { writer: Box::new(writer), format } }
     }
 
+    /// Connects the client to `stream` until that ends or breaks. The outer failure is that of a client
+    /// that has left.
+    pub(super) async fn relay(
+        &mut self,
+        stream: TaskStream,
+        kind: Input,
+    ) -> Result<Result<pb::TaskStreamEnd, Failure>, Failure> {
+        // A terminal's input ends only when the client is gone.
+        let hangup =
+            (kind == Input::Keys).then(|| Err(io::Error::other("the terminal was closed")));
+        let input = match kind {
+            Input::Nothing => stream::empty().boxed(),
+            _ => pieces(&mut self.input).chain(stream::iter(hangup)).boxed(),
+        };
+        let (texts, mut received) = mpsc::channel(1);
+        let printing = async {
+            let printed = self.output.print(&mut received).await;
+            while kind == Input::Lasting
+                && let Some(text) = received.recv().await
+            {
+                tokio::time::sleep(DISCARD_PAUSE * text.data.len() as u32).await;
+            }
+            printed
+        };
+        // A failed relay lets the last frame be completed.
+        match tokio::try_join!(stream.relay(input, texts).map(Ok), printing)?.0 {
+            // The client's input could not be read.
+            Err(status) if status.code() == tonic::Code::Aborted => Err(status.into()),
+            ended => Ok(ended.map_err(Failure::from)),
+        }
+    }
+
     /// Closing with unread input would reset the connection, and could discard the last output.
     pub(super) async fn close(mut self) {
         let _ = self.output.writer.shutdown().await;
@@ -115,16 +163,40 @@ impl Streams {
 }
 
 impl Output {
+    fn is_requested(&self, stderr: bool) -> bool {
+        if stderr { self.format.stderr } else { self.format.stdout }
+    }
+
     /// Drops the data of a stream that the client has not requested: Docker's has no writer for it.
-    pub(super) async fn write(&mut self, stderr: bool, data: &[u8]) -> Result<(), Failure> {
-        let (kind, is_requested) =
-            if stderr { (STDERR, self.format.stderr) } else { (STDOUT, self.format.stdout) };
-        match (is_requested, self.format.is_raw) {
-            (false, _) => return Ok(()),
-            (true, true) => self.writer.write_all(data).await.map_err(left)?,
-            (true, false) => self.writer.write_all(&framed(kind, data)).await.map_err(left)?,
+    async fn write(&mut self, stderr: bool, data: &[u8]) -> Result<(), Failure> {
+        match (self.is_requested(stderr), self.format.is_raw) {
+            (false, _) => Ok(()),
+            (true, true) => self.send(data).await,
+            (true, false) => self.send(&framed(if stderr { STDERR } else { STDOUT }, data)).await,
         }
+    }
+
+    /// Writes bytes that already have the client's format.
+    pub(super) async fn send(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+        self.writer.write_all(bytes).await.map_err(left)?;
         self.writer.flush().await.map_err(left)
+    }
+
+    async fn print(&mut self, texts: &mut mpsc::Receiver<pb::CommandText>) -> Result<(), Failure> {
+        let requested = [false, true].map(|stderr| self.is_requested(stderr));
+        loop {
+            // Output that the client has not requested must not keep it from being checked.
+            let next = async {
+                loop {
+                    match texts.recv().await {
+                        Some(text) if !requested[usize::from(text.stderr)] => {}
+                        next => return next,
+                    }
+                }
+            };
+            let Some(text) = self.unless_left(next).await? else { return Ok(()) };
+            self.write(text.stderr, &text.data).await?;
+        }
     }
 
     /// Waits for `work`, unless the client leaves. A read cannot tell that once the client has ended
@@ -140,6 +212,14 @@ impl Output {
             }
             self.writer.write(&[]).await.map(drop).map_err(left)?;
             self.write(!self.format.stdout, &[]).await?;
+        }
+    }
+
+    /// Makes the client's read fail. A terminal has no frame for that.
+    pub(super) async fn fail(&mut self, message: &str) {
+        match self.format.is_raw {
+            true => self.report(message).await,
+            false => drop(self.send(&framed(SYSTEM_ERROR, message.as_bytes())).await),
         }
     }
 

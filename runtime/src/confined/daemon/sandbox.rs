@@ -310,9 +310,11 @@ impl Task {
         let Some(console) = &self.launch.extension.console else { return };
         tokio::select! {
             biased;
-            () = console.writable() => console.write(stream, bytes),
+            () = console.writable() => {}
             () = self.unsent.wait() => {}
         }
+        // A console that has no room breaks its stream, so that the user learns of the loss.
+        console.write(stream, bytes);
     }
 
     fn unload_if_idle(&self) -> bool {

@@ -143,6 +143,22 @@ impl Tenant {
     }
 }
 
+/// A task's log behind its tenant's quota, and the time of its last notice.
+struct QuotaLog(Arc<Tenant>, Arc<dyn Output>, Mutex<Option<Instant>>);
+
+impl Output for QuotaLog {
+    fn line(&self, stream: OutputStream, text: &[u8]) {
+        self.0.log(&*self.1, (stream, text), &mut self.2.lock());
+    }
+}
+
+impl super::TenantRuntime {
+    /// `log` within the tenant's quota, for the lines that the daemon makes of a console's output.
+    pub fn limit_log(&self, log: Arc<dyn Output>) -> Arc<dyn Output> {
+        Arc::new(QuotaLog(self.tenant.clone(), log, Mutex::default()))
+    }
+}
+
 impl Drop for Tenant {
     fn drop(&mut self) {
         // It does not exist if the tenant ran nothing.

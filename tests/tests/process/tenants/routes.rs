@@ -49,6 +49,7 @@ const REFUSED: &str = r#"
     POST /containers/@/restart | POST /containers/@/wait | POST /containers/@/start
     POST /containers/create?name=@ {"Image":"ann/app:1"}
     POST /containers/@/attach?stream=1&stdout=1 | POST /containers/@/exec {"Cmd":["true"]}
+    POST /containers/@/resize?h=1&w=1
     POST /exec/@/start {} | POST /exec/@/resize?h=1&w=1 | GET /exec/@/json
     GET /containers/@/archive?path=/ | PUT /containers/@/archive?path=/tmp
     GET /api/logs?service=@ | GET /api/logs?task=@ | POST /api/upload?tag=@ x

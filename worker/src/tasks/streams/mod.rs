@@ -1,8 +1,9 @@
-//! Serves users' streams into this node's tasks: a command, or one forwarded connection.
+//! Serves users' streams into this node's tasks: a command, an attached run, or one forwarded connection.
 //!
 //! The node calls the leader for each, so it needs no open port. When that call ends, the command is
 //! killed or the connection is reset.
 
+pub(crate) mod consoles;
 mod editor;
 mod terminal;
 
@@ -30,6 +31,7 @@ use super::inventory::Present;
 use crate::fabric::Fabric;
 
 const SIGINT: u8 = 2;
+const CODE_INTERRUPTED: i32 = 128 + SIGINT as i32;
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -39,9 +41,6 @@ pub(crate) struct TaskStreams {
     fabric: Arc<Fabric>,
     is_off: bool,
 }
-
-/// A forwarded connection. Dropping it resets it, so that a truncated request does not look complete.
-struct Forwarded(Option<Pipe>);
 
 impl TaskStreams {
     pub(crate) fn new(
@@ -65,7 +64,10 @@ impl TaskStreams {
         let received = chunks.map(|chunk| pb::TaskInput::decode(&chunk.ok()?.data[..]).ok()?.input);
         let streams = Streams::new([false; 3]);
         let session = async {
-            let ended = Box::pin(self.run(start, &streams)).await;
+            let ended = match &start.attach {
+                Some(request) => self.attach(&start.target, request, &streams, &replies).await,
+                None => Box::pin(self.run(&start, &streams)).await,
+            };
             // After a failure, the user must not take the output for complete.
             if ended.is_ok() {
                 streams.end_output();
@@ -90,9 +92,24 @@ impl TaskStreams {
         }
     }
 
+    async fn attach(
+        &self,
+        service: &str,
+        request: &pb::TaskAttachment,
+        streams: &Arc<Streams>,
+        replies: &mpsc::Sender<Reply>,
+    ) -> Result<pb::TaskStreamEnd, Error> {
+        // The confirmation must precede all output.
+        let confirmation = replies.reserve().await;
+        let done = self.present.consoles.attach(service, request, streams.clone())?;
+        confirmation.into_iter().for_each(|permit| permit.send(encode(|_| {})));
+        done.cancelled().await;
+        Ok(pb::TaskStreamEnd::default())
+    }
+
     async fn run(
         &self,
-        start: pb::TaskStreamStart,
+        start: &pb::TaskStreamStart,
         streams: &Arc<Streams>,
     ) -> Result<pb::TaskStreamEnd, Error> {
         if self.is_off {
@@ -101,7 +118,7 @@ impl TaskStreams {
         let invalid = || Error::invalid("the leader named an invalid task or port");
         let task = start.target.parse().map_err(|_| invalid())?;
         let mut end = pb::TaskStreamEnd::default();
-        if let Some(command) = start.command {
+        if let Some(command) = start.command.clone() {
             let outcome = self.exec(task, command, streams.clone()).await?;
             // The command was lost with its task, and has no exit code of its own.
             if let Outcome::Failed(reason) = outcome {
@@ -113,7 +130,7 @@ impl TaskStreams {
         }
         let port = u16::try_from(start.port).map_err(|_| invalid())?;
         let (pipe, _load) = children::connect(&self.fabric, task, port)?;
-        Forwarded(Some(pipe)).copy(streams).await.map(|()| end)
+        forward(pipe, streams).await.map(|()| end)
     }
 
     async fn exec(
@@ -139,7 +156,7 @@ impl TaskStreams {
             let child = tokio::select! {
                 child = children::exec(&*self.engine, &self.fabric, task, running, request) => child?,
                 // The node may first have to compile the shell.
-                () = interrupt.notified() => return Ok(Outcome::Exited(128 + i32::from(SIGINT))),
+                () = interrupt.notified() => return Ok(Outcome::Exited(CODE_INTERRUPTED)),
             };
             let mut ended = std::pin::pin!(child.wait());
             loop {
@@ -157,44 +174,33 @@ impl TaskStreams {
     }
 }
 
-impl Forwarded {
-    /// Copies until both directions have ended.
-    async fn copy(mut self, user: &Streams) -> Result<(), Error> {
-        let Some((reader, writer)) = self.0.as_mut().map(Pipe::halves) else { return Ok(()) };
-        let download = async {
-            loop {
-                user.writable().await;
-                let data = poll_fn(|cx| reader.poll_bytes(cx, PIPE_BUFFER_MAX)).await;
-                let data = data.map_err(|_| Error::invalid("the task reset the connection"))?;
-                if data.is_empty() {
-                    user.end_output();
-                    return Ok::<_, Error>(());
-                }
-                user.write(OutputStream::Stdout, &data);
+/// Copies until both directions have ended. If the user is lost first, the task gets a reset.
+async fn forward(mut pipe: Pipe, user: &Streams) -> Result<(), Error> {
+    pipe.reset_unless_shut_down();
+    let (reader, writer) = pipe.halves();
+    let download = async {
+        loop {
+            user.writable().await;
+            let data = poll_fn(|cx| reader.poll_bytes(cx, PIPE_BUFFER_MAX)).await;
+            let data = data.map_err(|_| Error::invalid("the task reset the connection"))?;
+            if data.is_empty() {
+                user.end_output();
+                return Ok::<_, Error>(());
             }
-        };
-        // A task that has stopped reading may still have a response.
-        let upload = async {
-            loop {
-                let data = user.read().await;
-                if data.is_empty() || write_all(writer, &data).await.is_err() {
-                    writer.close();
-                    return Ok(());
-                }
-            }
-        };
-        tokio::try_join!(download, upload)?;
-        drop(self.0.take());
-        Ok(())
-    }
-}
-
-impl Drop for Forwarded {
-    fn drop(&mut self) {
-        if let Some(pipe) = self.0.take() {
-            pipe.reset();
+            user.write(OutputStream::Stdout, &data);
         }
-    }
+    };
+    // A task that has stopped reading may still have a response.
+    let upload = async {
+        loop {
+            let data = user.read().await;
+            if data.is_empty() || write_all(writer, &data).await.is_err() {
+                writer.close();
+                return Ok(());
+            }
+        }
+    };
+    tokio::try_join!(download, upload).map(drop)
 }
 
 async fn write_all(writer: &mut PipeWriter, mut data: &[u8]) -> std::io::Result<()> {

@@ -4,19 +4,20 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{Error, HealthGrant, Id, Task, Verdict};
-use skep_runtime::Plan;
+use skep_api::{Assignment, Error, GrantExtension, HealthGrant, Id, Task, TaskState, Verdict};
+use skep_runtime::{Outcome, Output, Plan};
 use skep_worker_core::{HealthState, Pressure, Run, shortened_grace};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::storage::report_progress;
-use super::{Event, Prepared, Supervisor, health_of, prepare, refused, spawn};
+use super::{Entry, Event, Parts, Prepared, Supervisor, health_of, prepare, refused, spawn};
 use crate::fabric::Member;
 use crate::ingress::balance::Load;
-use crate::tasks::engine::{Engine, Running};
+use crate::tasks::engine::{Engine, Ready, Running};
 use crate::tasks::health::{self, Finding, Patient};
+use crate::tasks::streams::consoles::RunConsole;
 use crate::tasks::{external, plan};
 
 /// How often a stopping task is checked for open connections.
@@ -57,17 +58,25 @@ impl<E: Engine> Supervisor<E> {
             };
             return;
         }
+        let granted = plan::granted(task, &self.wanted);
+        // A task that resumes has lost its user.
+        let awaits_user = granted.streams.is_some_and(|streams| streams.awaits_user)
+            && task.status.state < TaskState::Running;
+        let (consoles, service) = (self.parts.present.consoles.clone(), task.service);
         let work = prepare(
             self.parts.engine.clone(),
             (self.parts.volumes.clone(), self.parts.binds.clone()),
             self.preparing.clone(),
             task.clone(),
             files,
-            plan::granted(task, &self.wanted),
+            granted,
         );
         let sender = self.sender.clone();
         let (engine, image) = (self.parts.engine.clone(), task.grant.image.clone());
         entry.waiter = Some(spawn(async move {
+            if awaits_user {
+                consoles.await_user(service).await;
+            }
             let result = tokio::select! {
                 result = work => result,
                 never = report_progress(&*engine, (id, &image), &sender) => match never {},
@@ -111,6 +120,8 @@ impl<E: Engine> Supervisor<E> {
                 return self.parts.volumes.release(id);
             }
         };
+        let console = self.parts.console(task, &granted, &output);
+        let output = console.as_ref().map_or(output, RunConsole::output);
         let network = Arc::new(self.parts.fabric.join(task).with_docker_api(&granted));
         network.exit().attach(granted.hosts.clone(), &output);
         let member = network.member().clone();
@@ -121,13 +132,15 @@ impl<E: Engine> Supervisor<E> {
         let telemetry = tracer.map(|tracer| tracer.guest_telemetry(task));
         let tracer = tracer.map(|tracer| Arc::new(tracer.task(task)) as _);
         let (plan::Files { files, template_inputs }, plan::Disk { dirs, layer }) = (files, disk);
-        let grant = super::schedules::grant(&self.schedules, task);
+        let mut grant = super::schedules::grant(&self.schedules, task);
+        grant.open_stdin &= !granted.streams.is_some_and(|streams| streams.has_input);
         let plan = Plan { grant, files, dirs, network, output, tracer };
         let plan = self.parts.fabric.outside().with_upstreams(plan, id, &granted, &self.wanted);
         let extension =
             plan::extension(task, &self.wanted, &plan, template_inputs).map(|mut extension| {
                 (extension.telemetry, extension.layer) = (telemetry, layer);
-                extension.console = attachment.as_ref().map(|user| user.console());
+                let attached = attachment.as_ref().map(|user| user.console());
+                extension.console = console.as_ref().and_then(|it| it.console(kind)).or(attached);
                 extension.entry_script = in_shell.entry_script;
                 self.parts.stores.grant(task, &plan.output, extension)
             });
@@ -137,21 +150,14 @@ impl<E: Engine> Supervisor<E> {
                     member.serve_http(running.clone());
                 }
                 attachment.into_iter().for_each(|user| user.follow(running.clone()));
-                let (waited, sender) = (running.clone(), self.sender.clone());
+                let abort = console.map(|console| console.follow(running.clone()));
+                let (waited, sender) = ((running.clone(), abort), self.sender.clone());
                 let is_server = !kind.takes_requests() && !task.ports.is_empty();
                 let server = is_server.then(|| member.clone());
                 entry.waiter = Some(spawn(report_end(id, waited, server, sender)));
-                (entry.runs, entry.has_baseline_code) = (entry.runs + 1, ready.is_baseline());
-                entry.started_at = Some(crate::clock::steady());
-                entry.pressure = Pressure::default();
-                let is_checked = health.is_some() || ready.loads_app();
-                entry.seen.started(is_checked);
                 let (request, in_shell) = (granted.health_request, in_shell.check);
-                entry.checker = is_checked.then(|| {
-                    let running = running.clone();
-                    let patient = Patient { kind, member, request, running, in_shell };
-                    check_health(id, entry.runs, health, patient, self.sender.clone())
-                });
+                let patient = Patient { kind, member, request, running: running.clone(), in_shell };
+                entry.begin_run(id, &*ready, (health, patient), &self.sender);
                 self.parts.present.wanted(task);
                 self.parts.present.started(id, &running);
                 (entry.running, entry.serial_ports) = (Some(running), serial_ports);
@@ -252,6 +258,42 @@ impl<E: Engine> Supervisor<E> {
     }
 }
 
+impl Entry {
+    /// Records a start, and begins the run's health checks.
+    fn begin_run(
+        &mut self,
+        id: Id<Task>,
+        ready: &dyn Ready,
+        (health, patient): (Option<HealthGrant>, Patient),
+        sender: &mpsc::Sender<Event>,
+    ) {
+        (self.runs, self.has_baseline_code) = (self.runs + 1, ready.is_baseline());
+        self.started_at = Some(crate::clock::steady());
+        self.pressure = Pressure::default();
+        let is_checked = health.is_some() || ready.loads_app();
+        self.seen.started(is_checked);
+        self.checker =
+            is_checked.then(|| check_health(id, self.runs, health, patient, sender.clone()));
+    }
+}
+
+impl<E: Engine> Parts<E> {
+    /// The console of a run that users can attach to.
+    fn console(
+        &self,
+        task: &Assignment,
+        granted: &GrantExtension,
+        log: &Arc<dyn Output>,
+    ) -> Option<RunConsole> {
+        let (streams, run) = (granted.streams?, (task.service, task.task));
+        let guest_log = match self.engine.tenants().zip(granted.tenant.as_deref()) {
+            Some((tenants, own)) => tenants.get(own).limit_log(log.clone()),
+            None => log.clone(),
+        };
+        Some(self.present.consoles.open(run, streams, log.clone(), &guest_log))
+    }
+}
+
 /// Waits until the app has loaded, which makes a task without a health check healthy.
 fn check_health(
     task: Id<Task>,
@@ -279,12 +321,17 @@ fn check_health(
 /// Reports the end of a run, and until then the published ports that a server does not listen on.
 async fn report_end(
     id: Id<Task>,
-    running: Arc<dyn Running>,
+    (running, abort): (Arc<dyn Running>, Option<watch::Receiver<Option<Outcome>>>),
     server: Option<Arc<Member>>,
     sender: mpsc::Sender<Event>,
 ) {
+    let aborted = async { abort?.wait_for(Option::is_some).await.ok()?.clone() };
     let outcome = tokio::select! {
         outcome = running.wait() => outcome,
+        Some(outcome) = aborted => {
+            running.stop(Duration::ZERO).await;
+            outcome
+        }
         never = report_mismatch(id, server, &sender) => match never {},
     };
     let _ = sender.send(Event::Ended(id, outcome)).await;

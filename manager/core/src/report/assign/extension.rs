@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use skep_api::{GrantExtension, Item, LoadMetric, Mode, Task};
+use skep_api::{GrantExtension, Item, LoadMetric, Mode, StandardStreams, Task};
 
 use crate::state::View;
 use crate::write::admit::denies_wasi_0_3;
@@ -53,6 +53,9 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
         .is_some_and(|service| crate::write::editing::is_save(service, &spec.task.component.image));
     extension.schedule = crate::query::standing::grant(view, task).map(Box::new);
     extension.is_attached = settings.command_of.is_some();
+    // The user of `skep run` attaches only to the job's first run.
+    extension.streams = StandardStreams::of(spec)
+        .filter(|it| !extension.is_attached && (!it.awaits_user || task.job_iteration == 0));
     extension.invoke.clone_from(&settings.invoke);
     let swarm = view.swarm_settings();
     extension.strict_imports = swarm.strict_imports;

@@ -93,7 +93,8 @@ pub use self::subscriptions::{subscriber_updates, subscription_warnings};
 pub use self::swarm::{admit_init, admit_update_cluster};
 pub use self::task::admit_kill_task;
 pub use self::task_stream::{
-    StreamRequest, StreamTarget, admit_task_stream, check_exec, wake_for_stream,
+    AttachTarget, StreamRequest, StreamTarget, admit_attach, admit_task_stream, check_exec,
+    wake_for_stream,
 };
 
 use skep_api::{Error, ErrorKind, Id, Meta, Result, SpecVersion};

@@ -1,4 +1,4 @@
-//! The task that `exec` or a port forward reaches, and the rights that this needs.
+//! The task that `exec`, an attached `run` or a port forward reaches, and the rights that this needs.
 //!
 //! A command can read all that its task can. So the user must be allowed to write the task's spec, as
 //! for `skep service run`.
@@ -7,8 +7,8 @@
 mod tests;
 
 use skep_api::{
-    Error, ErrorKind, ExternalServer, Id, Node, NodeState, Result, Role, Service, Task, TaskState,
-    Time, capability, excerpt,
+    Error, ErrorKind, ExternalServer, Id, Node, NodeState, Result, Role, Service, Slot,
+    StandardStreams, Task, TaskState, Time, capability, excerpt, standalone,
 };
 
 use super::admit_owner;
@@ -70,6 +70,76 @@ impl StreamTarget {
             }
         }
     }
+}
+
+/// The run of a service that a user attaches to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AttachTarget {
+    /// The service.
+    pub service: Id<Service>,
+    /// Its name.
+    pub name: String,
+    /// Where the run is, or is expected.
+    pub node: Id<Node>,
+    /// `None` for the service's next task.
+    pub task: Option<Id<Task>>,
+}
+
+impl AttachTarget {
+    /// Why the run will never begin on its node.
+    pub fn end(&self, swarm: &View) -> Option<Error> {
+        let name = &self.name;
+        if swarm.service(self.service).is_none() {
+            return Some(Error::not_found(format!("{name} was removed")));
+        }
+        let mut live = swarm.tasks_of(self.service).filter(|task| task.is_active());
+        let is_elsewhere = live.any(|task| task.node.is_some_and(|node| node != self.node));
+        is_elsewhere.then(|| {
+            refused(format!("{name} has started on another node, so its output is not attached"))
+                .hint(format!("read it with `skep logs {name}`"))
+        })
+    }
+}
+
+/// Chooses the service's task that has not ended, or else its next one. `None` while its node is unknown.
+/// `--no-exec` does not apply, because only the spec can give the task an input.
+pub fn admit_attach(
+    swarm: &View,
+    request: StreamRequest<'_>,
+    is_from_start: bool,
+) -> Result<Option<AttachTarget>> {
+    let own = visible(swarm, request);
+    let service = own.find_service(request.target)?;
+    let (name, tasks) = (service.spec.name.clone(), || swarm.tasks_of(service.id));
+    if StandardStreams::of(&service.spec).is_none() {
+        return Err(refused(format!("cannot attach to {name}: it was not started by `run`"))
+            .hint(format!("read its output with `skep service logs --follow {name}`")));
+    }
+    if is_from_start && tasks().any(|task| task.status.exit.is_some()) {
+        return Err(refused(format!("{name} has ended before its output was attached"))
+            .hint(format!("read it with `skep service logs {name}`")));
+    }
+    let live = tasks().filter(|task| !task.status.state.is_terminal());
+    let live = live.max_by_key(|task| (task.status.state, task.meta.created_at));
+    let next = Task::new(Id::from_u128(0), service, Slot::Number(1));
+    check_task(swarm, service, live.unwrap_or(&next), request)?;
+    let mut constraints = service.spec.task.placement.constraints.iter();
+    let pinned =
+        constraints.find_map(|it| it.strip_prefix(&standalone::constraint(""))?.parse().ok());
+    let latest = tasks().max_by_key(|task| task.meta.created_at);
+    let node = match live {
+        Some(task) => task.node.or(pinned),
+        None => pinned.or_else(|| latest?.node),
+    };
+    let Some(node) = node else { return Ok(None) };
+    // The status of a job explains why it waits for its node.
+    if !swarm.node(node).is_some_and(|node| node.status.state == NodeState::Ready) {
+        let error = refused(format!("the node of {name} is not ready"));
+        let error = error.hint("try again when `skep node ls` shows it as ready");
+        return if is_from_start { Ok(None) } else { Err(error) };
+    }
+    let task = live.filter(|task| task.node.is_some()).map(|task| task.id);
+    Ok(Some(AttachTarget { service: service.id, name, node, task }))
 }
 
 /// Chooses the task: of a service, the first one that runs on a node that can serve the stream.

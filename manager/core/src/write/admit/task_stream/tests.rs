@@ -142,3 +142,34 @@ fn a_command_is_checked_before_it_reaches_a_node() {
     let error = check_exec(&["sh".to_owned()], &vec!["A".to_owned(); 4096], "").unwrap_err();
     assert!(error.message.contains("has 4097 arguments and variables"), "{error}");
 }
+
+#[test]
+fn a_user_attaches_to_the_current_run_or_else_to_the_next() {
+    let mut swarm = swarm("svc web");
+    let node = swarm.view().find_node("off").unwrap().id;
+    let attach = |swarm: &Cluster, name, is_from_start| {
+        admit_attach(
+            &swarm.view(),
+            StreamRequest { is_exec: false, ..request(name) },
+            is_from_start,
+        )
+    };
+    assert!(attach(&swarm, "web", false).unwrap_err().message.contains("not started by `run`"));
+    for (name, replicas) in [("created", "replicas=0"), ("started", "replicas=1")] {
+        let mut spec = service_spec(name, &[replicas]);
+        spec.task.component.labels.insert(standalone::LABEL.into(), standalone::KEEP.into());
+        standalone::place(&mut spec, &node.to_string());
+        let changes = admit_create_service(&swarm.view(), spec, &mut swarm.ids).unwrap().changes;
+        swarm.write(changes);
+    }
+    swarm.run("run");
+    let [next, current] =
+        ["created", "started"].map(|it| attach(&swarm, it, false).unwrap().unwrap());
+    assert_eq!((next.node, next.task, current.node), (node, None, node));
+    assert_eq!(current.task, Some(swarm.view().find_task("started.1").unwrap().id));
+    assert!(next.end(&swarm.view()).is_none());
+    let elsewhere = AttachTarget { node: swarm.view().find_node("new").unwrap().id, ..current };
+    assert!(elsewhere.end(&swarm.view()).unwrap().message.contains("on another node"));
+    swarm.run("rm created");
+    assert_eq!(next.end(&swarm.view()).unwrap().kind, ErrorKind::NotFound);
+}
