@@ -10,6 +10,7 @@ use skep_tests::{Daemon, free_port, http};
 
 pub(crate) mod against;
 pub(crate) mod apps;
+pub(crate) mod attach;
 mod axum;
 mod cluster;
 pub(crate) mod crates;

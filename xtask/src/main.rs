@@ -42,6 +42,7 @@ cargo xtask TASK
   manual           the manual as a site, in target/manual
   bench            one node's memory, times and size, then `bench apps`, `crates`, `peer`, `fleet` and `mesh`
   bench --quick    only the first of these, without idling for a minute
+  bench attach     the memory that 1 GB through an attached `run` takes
   bench exec       only the time of `skep exec` on a node that has the shell
   bench apps       waiting handlers, SQL, recompilation, request rates and size, with their goals;
                    [--quick] [waiting] [sql] [python] [requests] [sources] [axum] [go] [size] [scale]
@@ -171,6 +172,7 @@ fn benchmark(args: &[&str]) -> Option<anyhow::Result<()>> {
         ["against", other] => bench::against::run(other),
         ["up", other] => bench::up::run(other),
         [] => bench::headlines(),
+        ["attach"] => bench::attach::run(),
         ["exec"] => bench::exec(),
         ["core"] => bench::core(),
         ["crates"] => bench::crates::run(),
