@@ -87,12 +87,17 @@ fn a_task_gets_its_secret_and_meets_the_memory_disk_and_log_quotas() -> Result<(
         ("cat /run/secrets/ann_key", "sesame"),
         ("fill /data/file", "blocks, then"),
         ("grow 64", "memory quota of 32 MiB"),
-        (&"cwd ".repeat(1000), "log quota is 1 KiB per second"),
     ] {
         let flags = "--rm --name ann_job --secret ann_key --mount src=ann_data,dst=/data";
         let done = ann.run(&format!("run {flags} ann/rt-acts {acts}"))?;
         assert!(done.stdout.contains(expected) || done.stderr.contains(expected), "{done:?}");
     }
+    // The quota limits the log, but not an attached client.
+    let shown =
+        ann.run(&format!("run --name ann_job ann/rt-acts {}", "cwd ".repeat(1000)))?.ok()?;
+    assert_eq!(shown, "cwd: /\n".repeat(1000));
+    let log = ann.run("service logs ann_job")?;
+    assert!(log.stderr.contains("log quota is 1 KiB per second"), "{log:?}");
     Ok(())
 }
 
