@@ -30,6 +30,7 @@ const NEEDS: &[(&str, &[&str])] = &[
             "a_full_disk_and_recovers",
             "a_full_disk_is_reported",
             "a_disk_that_is_too_full",
+            "change_files_as_gnus_do",
         ],
     ),
     // Part of a test: `runtime/tests/compiler/confinement.rs` looks for this name in its arguments.

@@ -352,7 +352,8 @@ fn format_check() -> Result<()> {
 fn format_shell(flags: &[&str]) -> Result<()> {
     let mut rustfmt = std::process::Command::new("rustfmt");
     rustfmt.current_dir(repository().join("builder/interpreters/shell")).args(flags);
-    command::run(rustfmt.args(["build.rs", "src/main.rs", "patch/routing.rs", "patch/streams.rs"]))
+    let patch = ["dates", "editing", "routing", "streams"].map(|it| format!("patch/{it}.rs"));
+    command::run(rustfmt.args(["build.rs", "src/main.rs"]).args(patch))
 }
 
 /// Debian's compiler comes without Clippy. With any other, the guests' build has linted them.

@@ -1,5 +1,7 @@
 //! The shell of tasks: its results beside dash's, bash's and coreutils', and its way into a swarm.
 
+mod changes;
+
 use std::fs;
 use std::process::Command;
 
@@ -126,7 +128,20 @@ fn what_the_shell_cannot_do_is_refused_by_name() -> Result<()> {
         ("curl -w '%header{a}' localhost", "-w supports only"),
         ("pg_isready -h /run/postgresql", "TCP"),
         ("mkdir -p /d/e; ln -s d/e /l; rm -rf /l/", "it is a link"),
-        ("rm -rf /l/../d", "must follow a directory"),
+        ("find / -xdev -name a", "-xdev"),
+        ("find /d -name e -prune -o -delete", "-prune has no effect"),
+        ("cp -r /dev/zero /zero", "device"),
+        ("tr a-c '[x*2]y'", "[x*]"),
+        (r"sed -E 's/(a|ab)\1/x/'", "back-reference"),
+        ("date -d '2020-01-31 10:00 +1 day'", "time zone"),
+        ("ulimit -v 1", "the option -v"),
+        ("ulimit 1", "size of files"),
+        ("echo a\u{1e}b", "U+001E"),
+        (r#"eval "$(printf 'echo "a\037"')""#, "U+001F"),
+        ("echo {1..1000001}", "1,000,000 words"),
+        ("for a in {1..1000001}; do exit 0; done", "1,000,000 words"),
+        (r#"a=$(printf %9999s); b=${a// /$a}; exit 0"#, "64 MiB"),
+        (r#"a=$(printf %99s); [[ $a = +(' ')x ]]; exit 0"#, "extended pattern"),
         ("ln -s /dev/stdout /a", "out of a mount"),
         ("stat -c %U /", "%a"),
         ("find / -user a", "-user"),
@@ -147,6 +162,20 @@ fn what_the_shell_cannot_do_is_refused_by_name() -> Result<()> {
         let refusal = sh(&daemon, script)?.refused().context(script)?;
         ensure!(refusal.contains(words), "{script}: {refusal}");
     }
+    Ok(())
+}
+
+#[test]
+fn a_failed_change_leaves_the_old_files_whole() -> Result<()> {
+    let daemon = with_app(&["--mount=src=data,dst=/data,volume-label=skep.size=256k"])?;
+    let script =
+        "cd /data; seq -f %0999g 150 >rows; echo old >file; mkdir /d; seq -f %0999g 300 >/d/big
+        fails() { \"$@\" 2>&1 | grep -c 'No space left\\|out of a mount'; }
+        fails sed -i s/0/1/ rows; seq -f %0999g 150 | cmp - rows
+        fails mv /d/big file; fails mv /d .; fails ln -sf /d/big file
+        cat file; ls -A; wc -l </d/big; rm /d/big; mv /d . && ls";
+    let output = sh(&daemon, script)?.ok()?;
+    assert_eq!(output, "1\n1\n1\n1\nold\nfile\nrows\n300\nd\nfile\nrows\n");
     Ok(())
 }
 

@@ -2,15 +2,25 @@
 
 use std::fs::OpenOptions;
 use std::io::ErrorKind;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use super::redirection::StdinSetup;
 use super::*;
-use crate::streams::{BoxFuture, Caller, Fd, Io, SIGINT, Stream, host, pipe, reason};
+use crate::streams::{
+    BoxFuture, Caller, Fd, Io, SIGINT, SIGTERM, Stream, Timeout, host, pipe, race, reason,
+};
 
 /// The script of a shell that has neither `-c` nor a file.
 pub(super) const READ_COMMANDS: &str = "__read_commands";
 /// How often a busy shell lets its jobs run and looks for signals.
 const COMMANDS_PER_TURN: usize = 32;
+
+const TIMED_OUT: i32 = 124;
+pub(super) const TOO_LONG: &str = "an expansion of more than 64 MiB";
+pub(super) const TOO_MANY_WORDS: &str =
+    "a brace expansion of more than 1,000,000 words or 100 levels";
+pub(super) const TOO_MANY_STEPS: &str = "an extended pattern that needs so many steps or levels";
 
 /// The descriptors that redirections have replaced.
 type Replaced = Vec<(i32, Option<Fd>)>;
@@ -53,7 +63,14 @@ impl Interpreter {
             }
             // The count of a 32-bit build would otherwise stop at its maximum.
             self.counters.commands %= COMMANDS_PER_TURN;
+            self.check_expansions()?;
             let mut result = self.execute_unrouted_command(command).await?;
+            self.check_expansions()?;
+            if !self.io.timeouts.is_empty()
+                && (self.signal_trap(SIGTERM).is_some() || self.scoped.traps.contains_key("EXIT"))
+            {
+                self.io.timeouts.iter().for_each(|it| it.is_trapped.store(true, Relaxed));
+            }
             if let Some(signal) = self.io.pending_signal() {
                 self.io.handled = host().signals(0).len();
                 if self.bash_subshell > 0 {
@@ -64,6 +81,36 @@ impl Interpreter {
             self.emit(&mut result).await;
             Ok(result)
         })
+    }
+
+    /// Notes that an expansion has reached a limit. bashkit would go on with a wrong result.
+    pub(super) fn exceed(&self, limit: &'static str) {
+        *self.exceeded.lock().unwrap() = Some(limit);
+    }
+
+    fn check_expansions(&self) -> Result<()> {
+        let limit = self.exceeded.lock().unwrap().take();
+        limit.map_or(Ok(()), |it| {
+            Err(std::io::Error::other(format!("{it} is not supported")).into())
+        })
+    }
+
+    /// `${x#pattern}` and its kin in linear time, unless the pattern is an extended one.
+    pub(super) fn trim_by_regex(
+        value: &str,
+        pattern: &str,
+        prefix: bool,
+        longest: bool,
+    ) -> Option<String> {
+        let glob = Self::glob_pattern_regex(pattern, expansion::PatternAnchor::None, false)?;
+        let whole = match (prefix, longest) {
+            (true, true) => format!(r"\A({glob})"),
+            (true, false) => format!(r"\A((?U){glob})"),
+            (false, true) => format!(r"({glob})\z"),
+            (false, false) => format!(r"\A(?s:.*)({glob})\z"),
+        };
+        let found = regex::Regex::new(&whole).ok()?.captures(value).and_then(|it| it.get(1));
+        Some(found.map_or(value.into(), |it| [&value[..it.start()], &value[it.end()..]].concat()))
     }
 
     /// Writes the output that a command has returned.
@@ -101,6 +148,7 @@ impl Interpreter {
         Box::pin(async move {
             let trace = std::mem::take(&mut self.subst_stderr);
             self.say(trace.as_bytes()).await;
+            self.check_expansions()?;
             if let Some(message) = self.nounset_error.take() {
                 return Ok(self.expansion_error_result(message));
             }
@@ -250,6 +298,7 @@ impl Interpreter {
         if let Some(message) = self.nounset_error.take() {
             return Ok(Err(self.expansion_error_result(message)));
         }
+        self.check_expansions()?;
         let (path, mut options) = (self.resolve_path(&target), OpenOptions::new());
         let is_copy = matches!(redirect.kind, DupInput | DupOutput);
         let number = target.parse().ok().filter(|_| is_copy);
@@ -303,13 +352,27 @@ impl Interpreter {
         })
     }
 
-    /// A copy can be dropped at any point, unlike the shell itself.
-    pub(super) fn execute_forked(
+    /// Runs the command of `timeout` in a copy, which unlike the shell itself can be dropped at any point.
+    pub(super) fn execute_within(
         &self,
+        limit: Duration,
         command: Command,
-    ) -> BoxFuture<'static, Result<ExecResult>> {
-        let job = self.fork_for_job().run_forked(vec![command]);
-        Box::pin(async { Ok(ExecResult::with_code("", job.await)) })
+    ) -> BoxFuture<'static, i32> {
+        let (mut job, timeout) = (self.fork_for_job(), Timeout::new());
+        job.io.timeouts.push(timeout.clone());
+        job.traps_mut().clear();
+        let mut job = job.run_forked(vec![command]);
+        Box::pin(async move {
+            let limit = if limit.is_zero() { Duration::MAX } else { limit };
+            if let Ok(code) = race(&mut job, host().sleep(limit)).await {
+                return code;
+            }
+            if timeout.is_trapped.load(Relaxed) {
+                host().deliver(timeout.signal);
+                job.await;
+            }
+            TIMED_OUT
+        })
     }
 
     /// Runs a command for `xargs`, `find` or `awk`, which expect its output.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -21,14 +21,22 @@ use crate::{BuiltinContext, ExecResult};
 pub const CHUNK_BYTES: usize = 64 << 10;
 /// The most that a command substitution, a line, or a utility that does not stream may hold.
 pub const HELD_BYTES_MAX: usize = 64 << 20;
+/// Stands for the empty path, such as that of an unset variable. No file can have this name.
+pub(crate) const EMPTY_PATH: &str = "/\0";
 pub const SIGINT: i32 = 2;
 /// Ends the foreground, and leaves the jobs running.
 pub const SIGKILL: i32 = 9;
+pub const SIGTERM: i32 = 15;
+/// The signals from this one on are each the `SIGTERM` of one [`Timeout`].
+const FIRST_TIMEOUT: i32 = 1000;
 
 /// What the shell needs from the program around it.
 #[async_trait]
 pub trait Host: Send + Sync {
     fn open(&self, path: &Path, options: &std::fs::OpenOptions) -> io::Result<Fd>;
+    /// Replaces a file whole, or not at all. The old one gets the name `backup`.
+    fn rewrite(&self, path: &Path, content: &[u8], backup: Option<&Path>) -> io::Result<()>;
+    fn is_same_file(&self, one: &Path, other: &Path) -> bool;
     /// Sets the mode bits that new files lack.
     fn set_umask(&self, mask: u32);
     /// Runs a process substitution, which may outlive its command.
@@ -36,6 +44,7 @@ pub trait Host: Send + Sync {
     async fn sleep(&self, duration: Duration);
     /// Every signal so far, from the index `first`.
     fn signals(&self, first: usize) -> Vec<i32>;
+    fn deliver(&self, signal: i32);
     /// Waits until there are more than `count` signals.
     async fn more_signals(&self, count: usize);
     /// May change a command before it is looked up, or replace it with a result.
@@ -203,6 +212,21 @@ pub(crate) fn forget_interrupts() {
     SEEN_AT_PROMPT.store(host().signals(0).len(), Ordering::Relaxed);
 }
 
+/// A running `timeout`, whose signal reaches only its own command.
+pub(crate) struct Timeout {
+    pub(crate) signal: i32,
+    /// Whether a shell within the command has a trap to run.
+    pub(crate) is_trapped: AtomicBool,
+}
+
+impl Timeout {
+    pub(crate) fn new() -> Arc<Self> {
+        static NEXT: AtomicI32 = AtomicI32::new(FIRST_TIMEOUT);
+        let signal = NEXT.fetch_add(1, Ordering::Relaxed);
+        Arc::new(Self { signal, is_trapped: AtomicBool::new(false) })
+    }
+}
+
 /// What a subshell copies: the descriptors, and how many signals the shell has handled.
 #[derive(Clone, Default)]
 pub struct Io {
@@ -211,6 +235,8 @@ pub struct Io {
     /// Whether the shell is a stage of a pipeline, or its output is captured.
     pub is_piped: bool,
     pub(crate) handled: usize,
+    /// Those that the shell runs within.
+    pub(crate) timeouts: Vec<Arc<Timeout>>,
 }
 
 impl Io {
@@ -235,7 +261,10 @@ impl Io {
         let seen = SEEN_AT_PROMPT.load(Ordering::Relaxed).saturating_sub(self.handled);
         let signals = host().signals(self.handled).into_iter().enumerate();
         let signals = signals.filter(|(index, signal)| *signal != SIGINT || *index >= seen);
-        let mut signals = signals.map(|(_, signal)| signal);
+        let mut signals = signals.filter_map(|(_, signal)| match signal {
+            ..FIRST_TIMEOUT => Some(signal),
+            _ => self.timeouts.iter().any(|it| it.signal == signal).then_some(SIGTERM),
+        });
         signals.rfind(|signal| !self.is_background || ![SIGINT, SIGKILL].contains(signal))
     }
 
@@ -278,12 +307,19 @@ impl BuiltinContext<'_> {
     }
 }
 
-/// An operand's path. For a link that is written as a directory, as in `link/` or `.`, it is the target's.
-pub(crate) async fn operand(fs: &dyn crate::FileSystem, directory: &Path, name: &str) -> PathBuf {
-    let path = crate::builtins::resolve_path(directory, name);
-    if name.is_empty() || !matches!(name.rsplit('/').next(), Some("" | "." | "..")) {
-        return path;
-    }
-    let target = crate::fs::canonicalize(fs, &path).await;
-    target.unwrap_or(path)
+/// An operand's path. Only the host can resolve `..`, or a name that is written as a directory.
+pub(crate) fn operand(directory: &Path, name: &str) -> PathBuf {
+    let path = crate::fs::vfs_join(directory, name);
+    let is_directory = matches!(name.rsplit('/').next(), Some("" | "."));
+    let is_plain = !is_directory && !name.split('/').any(|it| it == "..");
+    if is_plain { crate::fs::normalize_path(&path) } else { path }
+}
+
+/// Refuses a script with a character that bashkit's lexer would take for one of its own marks.
+pub(crate) fn check_script(text: &str) -> crate::Result<()> {
+    let Some(at) = text.find(['\u{1e}', '\u{1f}']) else { return Ok(()) };
+    let (code, line) = (text.as_bytes()[at], text[..=at].lines().count());
+    let message =
+        format!("the character U+{code:04X} is not supported in a script; write $'\\x{code:x}'");
+    Err(crate::Error::parse_at(message, line, 1))
 }

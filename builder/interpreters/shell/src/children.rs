@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Weak};
 use std::task::{Poll, Waker};
 
-use bashkit::builtins::{Context, resolve_path};
+use bashkit::builtins::Context;
 use bashkit::streams::{Fd, SIGINT, race};
-use bashkit::{Builtin, CommandResolver, ExecResult, async_trait};
+use bashkit::{Builtin, CommandResolver, ExecResult, async_trait, normalize_path};
 use futures_util::future::join3;
 use serde_json::Value;
 use wasip2::io::streams::{InputStream, OutputStream};
@@ -177,7 +177,7 @@ fn fixed_directory() -> Option<PathBuf> {
         ComponentKind::Javascript => "",
         ComponentKind::Command | ComponentKind::Other => return None,
     };
-    APP["follows_shell"].is_null().then(|| resolve_path(Path::new(home()), root))
+    APP["follows_shell"].is_null().then(|| normalize_path(&Path::new(home()).join(root)))
 }
 
 struct Program(String);

@@ -1,17 +1,21 @@
 //! The task's files for bashkit. Modes travel within WASI's calls (runtime/src/host/files/modes.rs).
 
 use std::cell::Cell;
+use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use bashkit::builtins::resolve_path;
 use bashkit::streams::{HELD_BYTES_MAX, too_large};
 use bashkit::{DirEntry, FileSystem, FileSystemExt, FileType, Metadata, Result, async_trait};
 use wasip2::clocks::wall_clock::Datetime;
 use wasip2::filesystem::preopens::get_directories;
 use wasip2::filesystem::types::{Descriptor, ErrorCode, NewTimestamp, PathFlags};
+use wasip2::random::random::get_random_u64;
+
+use crate::paths::{self, physical};
+use crate::streams::write_failure;
 
 const SET_MODE: u64 = 0x1_736b_6570;
 const MODE_SHIFT: u32 = 20;
@@ -19,8 +23,6 @@ const MODE_SHIFT: u32 = 20;
 thread_local! {
     /// The mask of the running command. No call that creates a file lets another command run first.
     pub static UMASK: Cell<u32> = const { Cell::new(0o022) };
-    /// Whether the running `cp` keeps modes and times.
-    pub static PRESERVES: Cell<bool> = const { Cell::new(false) };
     static ROOTS: Vec<(Descriptor, String)> = get_directories();
 }
 
@@ -52,20 +54,28 @@ fn set_times(path: &Path, accessed: u64, seconds: u64, nanoseconds: u32) -> io::
     at(path, |root, rest| root.set_times_at(PathFlags::SYMLINK_FOLLOW, rest, accessed, modified))
 }
 
-fn set_modified(path: &Path, time: SystemTime) -> io::Result<()> {
+pub fn set_modified(path: &Path, time: SystemTime) -> io::Result<()> {
     let time = time.duration_since(UNIX_EPOCH).map_err(io::Error::other)?;
     set_times(path, time.as_secs(), time.as_secs(), time.subsec_nanos())
 }
 
 pub fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
     // An image's file is copied only for a real change.
-    if stat(path, PathFlags::SYMLINK_FOLLOW)?.mode == mode & 0o777 {
+    if stat(path)?.mode == mode & 0o777 {
         return Ok(());
     }
     set_times(path, SET_MODE, (mode & 0o777).into(), 0)
 }
 
-fn stat(path: &Path, flags: PathFlags) -> io::Result<Metadata> {
+pub fn stat(path: &Path) -> io::Result<Metadata> {
+    metadata(path, PathFlags::SYMLINK_FOLLOW)
+}
+
+pub fn lstat(path: &Path) -> io::Result<Metadata> {
+    metadata(path, PathFlags::empty())
+}
+
+fn metadata(path: &Path, flags: PathFlags) -> io::Result<Metadata> {
     let found = if flags.is_empty() { fs::symlink_metadata(path) } else { fs::metadata(path) }?;
     let stored = at(path, |root, rest| root.stat_at(flags, rest))?.link_count >> MODE_SHIFT;
     let (file_type, usual) = match found.file_type() {
@@ -96,9 +106,33 @@ pub fn create(path: &Path, appends: bool) -> io::Result<File> {
     open(path, File::options().write(true).create(true).append(appends).truncate(!appends))
 }
 
-fn identity(path: &Path) -> Option<(u64, u64)> {
-    let hash = at(path, |root, rest| root.metadata_hash_at(PathFlags::SYMLINK_FOLLOW, rest));
+fn write(path: &Path, content: &[u8], appends: bool) -> io::Result<()> {
+    create(path, appends)?.write_all(content).map_err(write_failure)
+}
+
+pub fn names(directory: &Path) -> io::Result<Vec<OsString>> {
+    fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name())).collect()
+}
+
+/// What tells a file from all others, in place of its device and inode.
+type Identity = (u64, u64);
+
+pub fn identity(path: &Path) -> Option<Identity> {
+    hash(path, PathFlags::SYMLINK_FOLLOW)
+}
+
+/// The same, but a link has its own.
+pub fn own_identity(path: &Path) -> Option<Identity> {
+    hash(path, PathFlags::empty())
+}
+
+fn hash(path: &Path, flags: PathFlags) -> Option<Identity> {
+    let hash = at(path, |root, rest| root.metadata_hash_at(flags, rest));
     hash.ok().map(|hash| (hash.upper, hash.lower))
+}
+
+pub fn same_file() -> io::Error {
+    io::Error::other("they are the same file")
 }
 
 /// Whether a copy would read what it writes, until the disk is full.
@@ -108,48 +142,35 @@ pub fn is_own_output(input: Option<&Path>, output: Option<&Path>) -> bool {
     })
 }
 
-fn copy(from: &Path, to: &Path, preserves: bool) -> io::Result<()> {
-    let (source, target) = (identity(from), identity(to));
-    if source.is_some() && source == target {
-        return Err(io::Error::other("they are the same file"));
-    }
-    let found = stat(from, PathFlags::SYMLINK_FOLLOW)?;
-    let mut reader = io::BufReader::with_capacity(1 << 20, File::open(from)?);
-    io::copy(&mut reader, &mut create(to, false)?)?;
-    if preserves {
-        set_mode(to, found.mode)?;
-        set_modified(to, found.modified)?;
-    } else if target.is_none() {
-        set_mode(to, found.mode & !UMASK.get())?;
-    }
-    Ok(())
+/// Has `fill` create an entry beside `path`, which takes its place only once it is whole.
+pub fn replace(path: &Path, fill: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+    let new = path.with_file_name(format!(".skep-{:016x}", get_random_u64()));
+    fill(&new).and_then(|()| fs::rename(&new, path)).inspect_err(|_| {
+        // It may not exist, and the first failure is the one to report.
+        let _ = remove(&new, true);
+    })
 }
 
-/// Copies what `mv` cannot rename, because it is on another mount.
-fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
-    let found = stat(from, PathFlags::empty())?;
-    match found.file_type {
-        FileType::Symlink => link(&fs::read_link(from)?, to),
-        FileType::Directory => {
-            fs::create_dir(to).and_then(|()| set_mode(to, found.mode))?;
-            let mut names = fs::read_dir(from)?.map(|entry| Ok(entry?.file_name()));
-            names.try_for_each(|name: io::Result<_>| {
-                name.and_then(|name| copy_tree(&from.join(&name), &to.join(&name)))
-            })
-        }
-        _ => copy(from, to, true),
-    }
+/// Replaces a file with one of the same mode. The old one gets the name `backup`.
+pub fn rewrite(path: &Path, content: &[u8], backup: Option<&Path>) -> io::Result<()> {
+    replace(path, |new| {
+        let mut file = File::create_new(new)?;
+        set_mode(new, stat(path)?.mode)?;
+        file.write_all(content).map_err(write_failure)?;
+        backup.map_or(Ok(()), |backup| fs::rename(path, physical(backup)?))
+    })
 }
 
-fn link(target: &Path, path: &Path) -> io::Result<()> {
+pub fn link(target: &Path, path: &Path) -> io::Result<()> {
     let parent = fs::canonicalize(path.parent().unwrap_or(path))?;
-    let exists = resolve_path(&parent, &target.to_string_lossy()).exists();
+    let exists = physical(&parent.join(target)).is_ok_and(|it| it.exists());
     // WASI follows no absolute link, so it gets the relative path to the same file.
     let mut relative = PathBuf::new();
     if target.is_absolute() {
         let shared = parent.iter().zip(target).take_while(|(one, other)| one == other).count();
         relative.extend(parent.iter().skip(shared).map(|_| ".."));
         relative.extend(target.iter().skip(shared));
+        relative.extend(relative.as_os_str().is_empty().then_some("."));
     }
     let target = if target.is_absolute() { &relative } else { target };
     at(path, |root, rest| root.symlink_at(&target.to_string_lossy(), rest))?;
@@ -169,6 +190,7 @@ pub fn remove(path: &Path, recursive: bool) -> io::Result<()> {
     }
 }
 
+/// bashkit passes each path as it is written, after the working directory.
 pub struct Files;
 
 impl FileSystemExt for Files {}
@@ -176,7 +198,7 @@ impl FileSystemExt for Files {}
 #[async_trait]
 impl FileSystem for Files {
     async fn read_file(&self, path: &Path) -> Result<Vec<u8>> {
-        let (file, mut bytes) = (open(path, File::options().read(true))?, Vec::new());
+        let (file, mut bytes) = (open(&physical(path)?, File::options().read(true))?, Vec::new());
         if file.metadata()?.len() > HELD_BYTES_MAX as u64
             || file.take(HELD_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)? > HELD_BYTES_MAX
         {
@@ -186,14 +208,15 @@ impl FileSystem for Files {
     }
 
     async fn write_file(&self, path: &Path, content: &[u8]) -> Result<()> {
-        Ok(create(path, false)?.write_all(content)?)
+        Ok(write(&physical(path)?, content, false)?)
     }
 
     async fn append_file(&self, path: &Path, content: &[u8]) -> Result<()> {
-        Ok(create(path, true)?.write_all(content)?)
+        Ok(write(&physical(path)?, content, true)?)
     }
 
     async fn mkdir(&self, path: &Path, recursive: bool) -> Result<()> {
+        let path = &*physical(path)?;
         let missing = path.ancestors().skip(1).take_while(|it| recursive && !it.exists());
         for path in Vec::from_iter(missing).into_iter().rev().chain([path]) {
             fs::create_dir(path).and_then(|()| set_mode(path, 0o777 & !UMASK.get()))?;
@@ -202,22 +225,22 @@ impl FileSystem for Files {
     }
 
     async fn remove(&self, path: &Path, recursive: bool) -> Result<()> {
-        Ok(remove(path, recursive)?)
+        Ok(remove(&paths::entry(path)?, recursive)?)
     }
 
     async fn stat(&self, path: &Path) -> Result<Metadata> {
-        Ok(stat(path, PathFlags::SYMLINK_FOLLOW)?)
+        Ok(stat(&physical(path)?)?)
     }
 
     async fn lstat(&self, path: &Path) -> Result<Metadata> {
-        Ok(stat(path, PathFlags::empty())?)
+        Ok(lstat(&physical(path)?)?)
     }
 
     async fn read_dir(&self, path: &Path) -> Result<Vec<DirEntry>> {
-        let mut entries = Vec::new();
-        for entry in fs::read_dir(path)? {
-            let name = entry?.file_name().to_string_lossy().into_owned();
-            match stat(&path.join(&name), PathFlags::empty()) {
+        let (path, mut entries) = (physical(path)?, Vec::new());
+        for name in names(&path)? {
+            let name = name.to_string_lossy().into_owned();
+            match lstat(&path.join(&name)) {
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 metadata => entries.push(DirEntry { name, metadata: metadata? }),
             }
@@ -226,35 +249,30 @@ impl FileSystem for Files {
     }
 
     async fn exists(&self, path: &Path) -> Result<bool> {
-        Ok(path.exists())
+        Ok(physical(path).is_ok_and(|it| it.exists()))
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> Result<()> {
-        match fs::rename(from, to) {
-            Err(error) if error.kind() == ErrorKind::CrossesDevices => {
-                Ok(copy_tree(from, to).and_then(|()| remove(from, true))?)
-            }
-            renamed => Ok(renamed?),
-        }
+        Ok(fs::rename(paths::entry(from)?, physical(to)?)?)
     }
 
     async fn copy(&self, from: &Path, to: &Path) -> Result<()> {
-        Ok(copy(from, to, PRESERVES.get())?)
+        self.write_file(to, &self.read_file(from).await?).await
     }
 
     async fn symlink(&self, target: &Path, path: &Path) -> Result<()> {
-        Ok(link(target, path)?)
+        Ok(link(target, &physical(path)?)?)
     }
 
     async fn read_link(&self, path: &Path) -> Result<PathBuf> {
-        Ok(fs::read_link(path)?)
+        Ok(fs::read_link(physical(path)?)?)
     }
 
     async fn chmod(&self, path: &Path, mode: u32) -> Result<()> {
-        Ok(set_mode(path, mode)?)
+        Ok(set_mode(&physical(path)?, mode)?)
     }
 
     async fn set_modified_time(&self, path: &Path, time: SystemTime) -> Result<()> {
-        Ok(set_modified(path, time)?)
+        Ok(set_modified(&physical(path)?, time)?)
     }
 }

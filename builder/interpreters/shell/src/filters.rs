@@ -5,17 +5,18 @@ use std::fs::File;
 use std::io::{self, Seek, SeekFrom};
 use std::time::Duration;
 
-use bashkit::builtins::{Context, resolve_path};
+use bashkit::builtins::Context;
 use bashkit::streams::{CHUNK_BYTES, Fd, HELD_BYTES_MAX, Stream, reason, too_large};
 
 use crate::options::{Options, unsupported, usage};
+use crate::paths::resolve;
 use crate::{files, reactor, streams};
 
 /// How often `tail -f` looks for more.
 const FOLLOW_EVERY: Duration = Duration::from_millis(250);
 
-async fn open(call: &Context<'_>, name: &str) -> io::Result<Fd> {
-    let path = resolve_path(call.cwd, name);
+pub async fn open(call: &Context<'_>, name: &str) -> io::Result<Fd> {
+    let path = resolve(call.cwd, name)?;
     if matches!(name, "-" | "/dev/stdin") {
         Ok(call.io().fd(0))
     } else if path.starts_with("/dev/fd") {
@@ -27,7 +28,7 @@ async fn open(call: &Context<'_>, name: &str) -> io::Result<Fd> {
 
 /// Opens a file for output. Standard output is `-`.
 pub fn create(call: &Context<'_>, name: &str, appends: bool) -> io::Result<Fd> {
-    let path = resolve_path(call.cwd, name);
+    let path = resolve(call.cwd, name)?;
     match name {
         "-" | "/dev/stdout" => Ok(call.io().fd(1)),
         "/dev/stderr" => Ok(call.io().fd(2)),
@@ -84,7 +85,7 @@ async fn chunk(input: &Fd) -> io::Result<Option<Vec<u8>>> {
     Ok(Some(input.read().await?).filter(|bytes| !bytes.is_empty()))
 }
 
-async fn copy(input: &Fd, output: &Fd) -> io::Result<()> {
+pub async fn copy(input: &Fd, output: &Fd) -> io::Result<()> {
     while let Some(bytes) = chunk(input).await? {
         output.write(&bytes).await?;
     }
@@ -200,7 +201,7 @@ pub async fn tail(call: &Context<'_>, options: Options) -> io::Result<i32> {
             output.write(&count.keep_last(&input, &nowhere).await?).await?;
         }
         if options.has("f") && name != "-" {
-            follow(&resolve_path(call.cwd, &name), &input, &output).await?;
+            follow(&resolve(call.cwd, &name)?, &input, &output).await?;
         }
     }
     Ok(inputs.code)
@@ -223,20 +224,31 @@ async fn follow(path: &std::path::Path, input: &Fd, output: &Fd) -> io::Result<(
 }
 
 pub async fn tee(call: &Context<'_>, options: Options) -> io::Result<i32> {
-    let (input, mut outputs, mut code) = (call.io().fd(0), vec![call.io().fd(1)], 0);
+    let (input, mut code) = (call.io().fd(0), 0);
+    let mut outputs = vec![("standard output", call.io().fd(1))];
     for name in &options.operands {
         let path = if name == "-" { "./-" } else { name.as_str() };
         match create(call, path, options.has("a")) {
-            Ok(output) => outputs.push(output),
+            Ok(output) => outputs.push((name, output)),
             Err(error) => {
                 complain(call, format!("tee: {name}: {}", reason(&error))).await;
                 code = 1;
             }
         }
     }
-    while let Some(bytes) = chunk(&input).await? {
-        for output in &outputs {
-            output.write(&bytes).await?;
+    while !outputs.is_empty()
+        && let Some(bytes) = chunk(&input).await?
+    {
+        // The others get all the input, even if one disk is full.
+        for (name, output) in std::mem::take(&mut outputs) {
+            match output.write(&bytes).await {
+                Ok(()) => outputs.push((name, output)),
+                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Err(error),
+                Err(error) => {
+                    complain(call, format!("tee: {name}: {}", reason(&error))).await;
+                    code = 1;
+                }
+            }
         }
     }
     Ok(code)

@@ -274,7 +274,8 @@ pub async fn wget(call: &Context<'_>, options: Options) -> io::Result<i32> {
         request.default("user-agent", "Wget");
         let last = request.url.path().rsplit('/').next().filter(|name| !name.is_empty());
         let name = options.get("O").or(last).unwrap_or("index.html").to_owned();
-        if !options.has("O") && !options.has("spider") && resolve_path(call.cwd, &name).exists() {
+        let exists = crate::paths::resolve(call.cwd, &name).is_ok_and(|it| it.exists());
+        if !options.has("O") && !options.has("spider") && exists {
             return Err(io::Error::other(format!("{name} exists; name the file with -O")));
         }
         let limit = options.seconds("T")?.unwrap_or(Duration::MAX);

@@ -1,13 +1,16 @@
 //! The shell of Skep's tasks. Its arguments are one command, such as `sh -c TEXT` or `cat FILE`.
 
 mod children;
+mod copies;
 mod entries;
 mod files;
 mod filters;
 mod http;
 mod launchers;
+mod modes;
 mod network;
 mod options;
+mod paths;
 mod reactor;
 mod streams;
 mod utilities;
@@ -32,8 +35,20 @@ impl Host for Task {
     fn open(&self, path: &Path, options: &OpenOptions) -> io::Result<Fd> {
         match path.to_str().and_then(|path| path.strip_prefix("/dev/tcp/")?.split_once('/')) {
             Some((host, port)) => network::open(host, port),
-            None => files::open(path, options).map(|file| streams::of_file(file, path)),
+            None => {
+                let path = paths::physical(path)?;
+                files::open(&path, options).map(|file| streams::of_file(file, &path))
+            }
         }
+    }
+
+    fn rewrite(&self, path: &Path, content: &[u8], backup: Option<&Path>) -> io::Result<()> {
+        files::rewrite(&paths::physical(path)?, content, backup)
+    }
+
+    fn is_same_file(&self, one: &Path, other: &Path) -> bool {
+        let [one, other] = [one, other].map(|it| files::identity(&paths::physical(it).ok()?));
+        one.is_some() && one == other
     }
 
     fn set_umask(&self, mask: u32) {
@@ -50,6 +65,10 @@ impl Host for Task {
 
     fn signals(&self, first: usize) -> Vec<i32> {
         children::signals(first)
+    }
+
+    fn deliver(&self, signal: i32) {
+        children::deliver(signal);
     }
 
     async fn more_signals(&self, count: usize) {
@@ -71,6 +90,9 @@ fn limits() -> ExecutionLimits {
         timeout: Duration::MAX,
         parser_timeout: Duration::from_secs(3600),
         max_parser_operations: usize::MAX,
+        max_input_bytes: HELD_BYTES_MAX,
+        max_word_split_fields: HELD_BYTES_MAX,
+        max_word_split_bytes: HELD_BYTES_MAX,
         max_stdout_bytes: HELD_BYTES_MAX,
         max_stderr_bytes: HELD_BYTES_MAX,
         ..ExecutionLimits::cli()

@@ -83,6 +83,11 @@ impl Options {
         self.given.iter().rfind(|it| names.contains(&it.0)).map(|it| (it.0, it.1.as_str()))
     }
 
+    /// The options as arguments again, if the first name of each is a letter.
+    pub fn short_forms(&self) -> Vec<String> {
+        self.given.iter().map(|(name, value)| format!("-{name}{value}")).collect()
+    }
+
     pub fn has(&self, name: &str) -> bool {
         self.get(name).is_some()
     }

@@ -17,6 +17,13 @@ use crate::reactor::{ready, sleep};
 /// `EIO`, which is all that WASI's libc says about a failed write.
 const WRITE_FAILED: i32 = 29;
 
+pub fn write_failure(error: io::Error) -> io::Error {
+    match error.raw_os_error() {
+        Some(WRITE_FAILED) => io::Error::other("No space left on device, or an I/O error"),
+        _ => error,
+    }
+}
+
 /// The next bytes, or none at the end.
 pub async fn read(stream: &InputStream) -> io::Result<Vec<u8>> {
     loop {
@@ -131,10 +138,7 @@ impl<T: Read + Write + Send> Device for Blocking<T> {
     }
 
     async fn write(&self, bytes: &[u8]) -> io::Result<()> {
-        self.0.lock().unwrap().write_all(bytes).map_err(|error| match error.raw_os_error() {
-            Some(WRITE_FAILED) => io::Error::other("I/O error, or no space left on device"),
-            _ => error,
-        })
+        self.0.lock().unwrap().write_all(bytes).map_err(write_failure)
     }
 
     fn path(&self) -> Option<&Path> {

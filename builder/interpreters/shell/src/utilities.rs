@@ -2,14 +2,15 @@
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
-use std::path::Path;
 
-use bashkit::builtins::{self as b, Context, resolve_path};
+use bashkit::builtins::{self as b, Context};
 use bashkit::streams::{BoxFuture, Io, race, reason};
 use bashkit::{Builtin, ExecResult, ExecutionPlan, StreamData, async_trait};
 
 use crate::options::{Options, Spec, unsupported, usage};
-use crate::{children, entries, files, filters, http, launchers, network, reactor};
+use crate::{
+    children, copies, entries, files, filters, http, launchers, modes, network, paths, reactor,
+};
 
 /// The spec of a command that reads its own arguments, and refuses unknown ones.
 pub const OWN: Spec = "*";
@@ -49,6 +50,7 @@ fn builtins() -> Vec<Theirs> {
         "printf" b::Printf::with_clock(b::Date::new()), OWN;
         "read" b::Read, "+ r s a= d= n= N= p= t= u=";
         "mapfile" b::Mapfile, "+ t d="; "readarray" b::Mapfile, "+ t d=";
+        "ulimit" b::Ulimit, "H S c l n s u";
     }
 }
 
@@ -63,10 +65,7 @@ fn utilities() -> Vec<Theirs> {
         "awk" b::Awk::with_clock(clock), "+ F= v= f=";
         "base64" b::Base64, "d|decode w|wrap=";
         "basename" b::Basename, "+ a s=";
-        "chmod" b::Chmod, OWN;
-        "chown" b::Chown, "R|recursive h";
         "cmp" b::Cmp, "s|silent|quiet";
-        "cp" b::Cp, "r|R|recursive a|archive p f|force n|no-clobber";
         "cut" b::Cut, "d|delimiter= f|fields= c= b= s";
         "date" clock, "u|utc d|date= I|iso-8601? R r=";
         "dirname" b::Dirname, "";
@@ -76,16 +75,11 @@ fn utilities() -> Vec<Theirs> {
         "fgrep" b::GrepAlias::fgrep(), GREP;
         "find" b::Find::new(clock, ""), OWN;
         "grep" b::Grep, GREP;
-        "ln" b::Ln, "s|symbolic f|force n T v";
         "ls" b::Ls, "l a|all A h 1 R t F C d";
         "md5sum" b::Md5sum, "c|check";
         "mktemp" b::Mktemp, "d|directory p= t u suffix=";
-        "mv" b::Mv, "f|force";
         "od" b::Od, "A= t= N= c x v";
         "printenv" b::Printenv, "";
-        "readlink" b::Readlink, "f e m";
-        "realpath" b::Readlink, "e m";
-        "rmdir" b::Rmdir, "p";
         "sed" b::Sed, "n|quiet e|expression= f= i|in-place? E|r|regexp-extended z";
         "seq" b::Seq, OWN;
         "sha1sum" b::Sha1sum, "c|check";
@@ -106,17 +100,29 @@ fn utilities() -> Vec<Theirs> {
 fn ours() -> Vec<Ours> {
     vec![
         Ours("cat", "n", |call, options| Box::pin(filters::cat(call, options))),
+        Ours("chmod", OWN, |call, _| Box::pin(modes::chmod(call))),
+        Ours("chown", "R|recursive h", |call, options| Box::pin(entries::chown(call, options))),
+        Ours("cp", "r|R|recursive a|archive p f|force n|no-clobber", |call, options| {
+            Box::pin(copies::cp(call, options))
+        }),
         Ours("curl", http::CURL, |call, options| Box::pin(http::curl(call, options))),
         Ours("envsubst", "", |call, options| Box::pin(filters::envsubst(call, options))),
         Ours("head", "n|lines= c|bytes= q", |call, options| Box::pin(filters::head(call, options))),
         Ours("hostname", "", |call, options| Box::pin(hostname(call, options))),
         Ours("id", "u g n", |call, options| Box::pin(id(call, options))),
+        Ours("ln", "s|symbolic f|force n T v", |call, options| {
+            Box::pin(entries::ln(call, options))
+        }),
         Ours("mkdir", "p|parents m|mode= v|verbose", |call, it| Box::pin(entries::mkdir(call, it))),
+        Ours("mv", "f|force", |call, options| Box::pin(copies::mv(call, options))),
         Ours("nc", "z v w=", |call, options| Box::pin(network::nc(call, options))),
         // An instance has one thread.
         Ours("nproc", "", |call, _| Box::pin(print(call, 1.to_string()))),
         Ours("pg_isready", network::PG_ISREADY, |call, it| Box::pin(network::pg_isready(call, it))),
+        Ours("readlink", "f e m", |call, options| Box::pin(entries::readlink(call, options))),
+        Ours("realpath", "e m", |call, options| Box::pin(entries::realpath(call, options))),
         Ours("rm", "r|R|recursive f|force", |call, options| Box::pin(entries::rm(call, options))),
+        Ours("rmdir", "p", |call, options| Box::pin(entries::rmdir(call, options))),
         Ours("tail", "n|lines= c|bytes= f q", |call, options| {
             Box::pin(filters::tail(call, options))
         }),
@@ -143,7 +149,8 @@ pub fn failure(name: &str, error: &io::Error) -> ExecResult {
 
 impl Ours {
     fn options(&self, args: &[String]) -> io::Result<Options> {
-        let options = Options::parse(self.1, args)?;
+        let options =
+            if self.1 == OWN { Options::default() } else { Options::parse(self.1, args)? };
         let extra = match self.0 {
             "nproc" | "whoami" => options.operands.first(),
             "envsubst" | "id" => options.operands.get(1),
@@ -163,6 +170,10 @@ impl Builtin for Ours {
         let is_count = |arg: &&mut String| arg.starts_with('-') && arg[1..].parse::<u64>().is_ok();
         if let ("head" | "tail", Some(count)) = (self.0, args.first_mut().filter(is_count)) {
             count.insert(1, 'n');
+        } else if let ("tail", [start] | [start, _]) = (self.0, &mut args[..])
+            && start.strip_prefix('+').is_some_and(|it| it.parse::<u64>().is_ok())
+        {
+            start.insert_str(0, "-n");
         } else if let Some(verbosity) = args.iter_mut().find(|it| self.0 == "wget" && *it == "-nv")
         {
             "--no-verbose".clone_into(verbosity);
@@ -183,14 +194,18 @@ impl Theirs {
         let others = ["-inum", "-links", "-samefile", "-atime", "-amin", "-ctime", "-cmin", "-ok"];
         let rare =
             ["-fls", "-fprintf", "-anewer", "-cnewer", "-used", "-fstype", "-okdir", "-context"];
-        let is_unknown =
-            |arg: &&String| [of_owners, others, rare].as_flattened().contains(&arg.as_str());
+        let is_unknown = |arg: &&String| {
+            [&of_owners[..], &others, &rare, &["-xdev", "-mount"]].concat().contains(&arg.as_str())
+        };
         let is_known = |field: &str| field.starts_with(['a', 'A', 'n', 's', 'Y']);
         let has_fields = options.get("c").is_some_and(|it| it.split('%').skip(1).all(is_known));
         match (self.0, args.iter().find(is_unknown)) {
             ("find", Some(test)) => Err(unsupported(format!("{test} is not supported"))),
-            ("ln", _) if !options.has("s") => {
-                Err(unsupported("only symbolic links are supported; add -s"))
+            ("ulimit", _)
+                if !options.operands.is_empty()
+                    && options.last_of(&["c", "l", "n", "s", "u"]).is_none() =>
+            {
+                Err(unsupported("limiting the size of files is not supported"))
             }
             ("expr", _) if args.len() != 3 || args[1] == ":" => Err(unsupported(
                 "only one operator is supported, and not `:`; use $((...)) or `case`",
@@ -209,23 +224,7 @@ impl Theirs {
             ("stat", _) if !has_fields => {
                 Err(unsupported("it needs -c, with only %a %A %n %s or %Y"))
             }
-            _ if self.has_empty_path(args, &options) => {
-                Err(io::Error::other("'': No such file or directory"))
-            }
             _ => Ok(options),
-        }
-    }
-
-    /// bashkit would take an empty path, such as that of an unset variable, for the current directory.
-    fn has_empty_path(&self, args: &[String], options: &Options) -> bool {
-        match self.0 {
-            "find" => args.iter().take_while(|it| !it.starts_with('-')).any(String::is_empty),
-            "chmod" => args.iter().any(String::is_empty),
-            "chown" => options.operands.iter().skip(1).any(String::is_empty),
-            "cp" | "ln" | "ls" | "mv" | "readlink" | "realpath" | "rmdir" | "stat" | "touch" => {
-                options.operands.iter().any(String::is_empty)
-            }
-            _ => false,
         }
     }
 
@@ -267,11 +266,37 @@ impl Theirs {
         }
     }
 
+    /// Runs `touch` for each operand, since bashkit's stops at the first failure.
+    async fn run_for_each(
+        &self,
+        mut call: Context<'_>,
+        options: &Options,
+    ) -> bashkit::Result<ExecResult> {
+        let (mut said, mut code, input) = (Vec::new(), 0, StreamData::new());
+        for name in &options.operands {
+            if let Err(error) = paths::resolve(call.cwd, name).and_then(|it| it.metadata())
+                && error.kind() != ErrorKind::NotFound
+            {
+                said.extend(format!("touch: '{name}': {}\n", reason(&error)).bytes());
+                code = 1;
+                continue;
+            }
+            let args = [options.short_forms(), vec!["--".to_owned(), name.clone()]].concat();
+            let mut call = call.with_input(&input);
+            call.args = &args;
+            let one = self.2.execute(call).await?;
+            said.extend_from_slice(one.stderr.as_bytes());
+            code = code.max(one.exit_code);
+        }
+        Ok(ExecResult { stderr: said.into(), ..ExecResult::with_code("", code) })
+    }
+
     async fn run(&self, mut call: Context<'_>, options: &Options) -> bashkit::Result<ExecResult> {
-        if !self.is_line_filter(options) {
+        if self.0 == "touch" && !options.operands.is_empty() {
+            return self.run_for_each(call, options).await;
+        } else if !self.is_line_filter(options) {
             for name in options.operands.iter().filter(|_| ONLY_TEXT.contains(&self.0)) {
-                let path = resolve_path(call.cwd, name);
-                if path.is_file() {
+                if let Some(path) = paths::resolve(call.cwd, name).ok().filter(|it| it.is_file()) {
                     self.checked(call.fs.read_file(&path).await?)?;
                 }
             }
@@ -312,24 +337,15 @@ impl Builtin for Theirs {
     async fn execute(&self, call: Context<'_>) -> bashkit::Result<ExecResult> {
         let (options, mut args) = (self.options(call.args)?, call.args.to_vec());
         let mut call = call;
-        if let ("cp" | "mv", [source, target]) = (self.0, &options.operands[..])
-            && target.ends_with('/')
-            && !resolve_path(call.cwd, target).is_dir()
-            && !resolve_path(call.cwd, source).is_dir()
-        {
-            return Ok(ExecResult::err(format!("{}: '{target}': Not a directory\n", self.0), 1));
-        }
         match self.0 {
             "test" | "[" if args.iter().any(|arg| arg == "-t") => (0..3).for_each(|number| {
                 let is_terminal = u8::from(call.io().fd(number).device.is_terminal());
                 call.variables.insert(format!("_TTY_{number}"), is_terminal.to_string());
             }),
             "ls" if call.io().fd(1).device.is_terminal() => args.insert(0, "-C".to_owned()),
-            "realpath" if !options.has("e") && !options.has("m") => args.insert(0, "-f".to_owned()),
-            "cp" => files::PRESERVES.set(options.has("a") || options.has("p")),
             "mktemp" => files::UMASK.set(0o077),
-            "chmod" => match chmod_arguments(&args, call.cwd) {
-                Ok(expanded) => args = expanded,
+            "tr" => match without_repeat(&options) {
+                Ok(plain) => args = plain,
                 Err(error) => return Ok(failure(self.0, &error)),
             },
             _ => {}
@@ -337,9 +353,6 @@ impl Builtin for Theirs {
         call.args = &args;
         match self.run(call, &options).await {
             Err(bashkit::Error::Io(error)) => Ok(failure(self.0, &error)),
-            Ok(result) if self.0 == "realpath" && result.exit_code != 0 => {
-                Ok(ExecResult { stderr: "realpath: No such file or directory\n".into(), ..result })
-            }
             result => result,
         }
     }
@@ -405,22 +418,30 @@ fn is_substitution(script: &str) -> bool {
     matches!(parts[..], [_, _, _, flags] if flags.chars().all(|it| "gIip123456789".contains(it)))
 }
 
-/// The mode and every file, since bashkit's `chmod` has no options.
-fn chmod_arguments(args: &[String], directory: &Path) -> io::Result<Vec<String>> {
-    let is_mode =
-        |arg: &String| !arg.starts_with('-') || arg[1..].chars().all(|it| "rwxX".contains(it));
-    let at = args.iter().position(is_mode).ok_or_else(|| usage("missing operand"))?;
-    let options = Options::parse("R|recursive", &[&args[..at], &args[at + 1..]].concat())?;
-    let mut paths = Vec::from_iter(options.operands.iter().map(|it| resolve_path(directory, it)));
-    let mut index = 0;
-    while let Some(path) = paths.get(index).filter(|_| options.has("R")) {
-        for entry in path.is_dir().then(|| path.read_dir()).transpose()?.into_iter().flatten() {
-            paths.extend(Some(entry?.path()).filter(|path| !path.is_symlink()));
+/// The arguments of `tr`. bashkit's lacks `[x*]`, which at the end of the second set is the same as `x`.
+fn without_repeat(options: &Options) -> io::Result<Vec<String>> {
+    let repeat = |text: &str| {
+        let (letter, rest) = text.split_at(text.char_indices().skip(1).find(|it| it.1 == '*')?.0);
+        let is_letter =
+            letter.chars().count() == 1 || letter.starts_with('\\') && letter.len() <= 4;
+        let after =
+            rest[1..].trim_start_matches(|it: char| it.is_ascii_digit()).strip_prefix(']')?;
+        is_letter.then(|| (letter.to_owned(), after.is_empty() && rest == "*]"))
+    };
+    let mut sets = options.operands.clone();
+    for (index, set) in sets.iter_mut().enumerate() {
+        let starts = set.match_indices('[').filter(|(at, _)| !set[..*at].ends_with('\\'));
+        match starts.filter_map(|(at, _)| Some((at, repeat(&set[at + 1..])?))).next() {
+            Some((at, (letter, true))) if index == 1 => set.replace_range(at.., &letter),
+            Some(_) => {
+                return Err(unsupported(
+                    "[x*] is supported only at the end of the second set, without a count",
+                ));
+            }
+            None => {}
         }
-        index += 1;
     }
-    let paths = paths.iter().map(|path| path.to_string_lossy().into_owned());
-    Ok([args[at].clone()].into_iter().chain(paths).collect())
+    Ok([options.short_forms(), vec!["--".to_owned()], sets].concat())
 }
 
 pub async fn print(call: &Context<'_>, line: String) -> io::Result<i32> {
