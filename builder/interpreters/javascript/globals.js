@@ -46,14 +46,7 @@ define({
   },
   /** @param {unknown} value @param {{transfer?: ArrayBuffer[]}} [options] */
   structuredClone(value, options) {
-    const { serialize, deserialize } = require("@ungap/structured-clone");
-    try {
-      const clone = deserialize(serialize(value));
-      for (const buffer of options?.transfer ?? []) buffer.transfer(0);
-      return clone;
-    } catch (error) {
-      throw error instanceof TypeError ? new DOMException(error.message, "DataCloneError") : error;
-    }
+    return require("./web/clone.js").structuredClone(value, options);
   },
   Crypto,
   crypto: {

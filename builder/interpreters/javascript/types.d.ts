@@ -6,7 +6,6 @@ declare module "std:*";
 declare module "wasi:*";
 declare module "@formatjs/*";
 declare module "@jridgewell/*";
-declare module "@ungap/*";
 declare module "cjs-module-lexer*";
 declare module "componentize-qjs";
 declare module "es-module-lexer";

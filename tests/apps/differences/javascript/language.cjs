@@ -242,7 +242,24 @@ module.exports = {
     const clone = structuredClone(new RangeError("a", { cause: 1 }));
     return [clone.name, clone.message, clone.cause];
   },
-  structuredClone: () => structuredClone(new Blob(["a"])).size,
+  "structuredClone of a Blob"() {
+    const blob = new Blob(["a"], { type: "text/plain" });
+    const [copy, again] = structuredClone([blob, blob]);
+    return [copy instanceof Blob, copy !== blob, copy === again, copy.size, copy.type];
+  },
+  "structuredClone of views"() {
+    const bytes = Uint8Array.of(1, 2, 3);
+    const [part, view] = structuredClone([bytes.subarray(1), new DataView(bytes.buffer, 2)]);
+    return [part, view.getUint8(0), part.buffer === view.buffer];
+  },
+  "structuredClone of hidden state": () =>
+    [new WeakMap(), Promise.resolve(), new Intl.Collator(), [].values()].map((value) => {
+      try {
+        return structuredClone({ value });
+      } catch (error) {
+        return error.name;
+      }
+    }),
   "structuredClone with transfer"() {
     const { buffer } = Uint8Array.of(1, 2);
     return [new Uint8Array(structuredClone(buffer, { transfer: [buffer] })), buffer.byteLength];
