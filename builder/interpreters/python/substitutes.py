@@ -13,6 +13,7 @@ import sys
 import termios
 from importlib import metadata
 from pathlib import Path
+from typing import NoReturn
 
 import indexes
 import native
@@ -117,11 +118,31 @@ def chosen(installer: list[str | Path], found: list[tuple[Recipe, str]], before:
     return [it for it, _ in found if it in unbuildable or it.source in required]
 
 
+def has_hashes(manifest: Path, omitted: Omitted) -> bool:
+    """uv reads the hashes of a `pylock.toml` itself, and a plan has not collected any."""
+    text = manifest.read_text("utf-8", "replace") if manifest.is_file() else ""
+    return bool(omitted.hashes or re.search(r"sha256(:| = )", text))
+
+
+def require_consent(deps: Path, omitted: Omitted, recipes: list[Recipe], manifest: Path) -> NoReturn:
+    """Hashes say that only those files may be installed, so the user decides about a replacement."""
+    if os.environ.get(SETTING) == "defer":
+        raise Accepted
+    pins = ", ".join(f"{it.source} {version}" for it, version in replaceable(deps, omitted) if it in recipes and not it.builds(version))
+    problem = f"{manifest.name}: Skep cannot build {pins}, and the project's hashes do not cover a replacement"
+    if os.environ.get(SETTING) == "ask" and confirms(f"{problem}. Take the release's {offered(deps, omitted)} instead?"):
+        raise Accepted
+    wanted = ", ".join(f"`{name}{runnable(it, name)}`" for it in recipes for name in [it.parent[0] if it.parent else it.source])
+    sys.exit(f"{problem}; require {wanted}, or accept {offered(deps, omitted)} with {SETTING}=release, or keep the pin with {SETTING}=pinned")
+
+
 def apply(installer: list[str | Path], deps: Path, omitted: Omitted, manifest: Path) -> list[str]:
     """`installer` is `uv pip install` without requirements. Updates `omitted`, and returns a warning for each change."""
     before = {**wheels.installed(deps), **omitted.versions}
     if not (recipes := chosen(installer, replaceable(deps, omitted), before)):
         return []
+    if os.environ.get(SETTING) != "release" and has_hashes(manifest, omitted):
+        require_consent(deps, omitted, recipes, manifest)
     command, pins = command_for(installer, recipes, before)
     try:
         added = wheels.install(command, older.install_each)

@@ -51,6 +51,8 @@ def rows_of(project: Path, manifest: str) -> list[tuple[str, str]]:
     while lines:
         lines = [line for wanted in survey.merge(lines) for line in survey.visit(wanted)]
     rows = plan.rows(deps, survey.omitted) + survey.replaced
+    if survey.replaced and os.environ.get(substitutes.SETTING) != "release" and substitutes.has_hashes(project / manifest, survey.omitted):
+        rows.append(("stops", f"at a replacement outside the hashes, unless {substitutes.SETTING}=release accepts it"))
     if substitutes.worthwhile(deps, survey.omitted):
         rows.append(("alternative", substitutes.advice(deps, survey.omitted)))
     return rows + [("not judged", f"{', '.join(sorted(names))}: {reason}") for reason, names in survey.unknown.items()]

@@ -26,7 +26,7 @@ OMITTED = [*UNBUILDABLE, *REPLACED, *(name for recipe in RECIPES for name in (re
 # Asking these for their dependencies would run that script. They have none.
 WITHOUT_DEPENDENCIES = ["psycopg2", *UNBUILDABLE, *REPLACED]
 # uv gives only a text. After these, other versions would hide a changed file or a passing fault.
-NO_FALLBACK = re.compile("Hash mismatch|Failed to fetch|Request failed")
+NO_FALLBACK = re.compile("Hash mismatch|hashes do not cover|Failed to fetch|Request failed")
 # It only creates the output, so the package's Python files are installed, and its native code is then found missing.
 COMPILER = """#!/bin/sh
 while [ $# -gt 1 ]; do

@@ -67,7 +67,18 @@ text = plan("pinned")
 expect(text, "compile\tmsgspec 0.20.99: ", "with Zig", "cannot run\tpsycopg-c 3.0 ", "cannot run\tfast 1 ")
 assert not install() and Path("out/deps/psycopg.py").read_text() == "3.0"
 
-# Without a setting, only the pin that cannot run is replaced.
+# Nothing outside the project's hashes is installed unasked, not even from another manifest.
+expect(plan(""), "replaced\tpsycopg==3.0", "stops\t")
+try:
+    raise AssertionError(install())
+except SystemExit as refusal:
+    expect(str(refusal), "cannot build psycopg-c 3.0", "require `psycopg", "=release", "=pinned")
+    assert dependencies.NO_FALLBACK.search(str(refusal)) and Path("out/deps/psycopg.py").read_text() == "3.0"
+assert "stops" not in plan("release")
+expect(install(), f"psycopg {PSYCOPG.shipped} replaces 3.0")
+
+# Without hashes or a setting, only the pin that cannot run is replaced.
+(PROJECT / "requirements.txt").write_text("\n".join(pin.split()[0] for pin in pins))
 expect(plan(""), "compile\tmsgspec 0.20.99: ", "replaced\tpsycopg==3.0", "alternative\t")
 expect(text := install(), f"requirements.txt:2: psycopg {PSYCOPG.shipped} replaces 3.0, whose", "=pinned", ":3: helper 2 replaces 1")
 assert "msgspec" not in text and Path("out/deps/psycopg.py").read_text() == PSYCOPG.shipped
