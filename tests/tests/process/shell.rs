@@ -180,6 +180,15 @@ fn a_failed_change_leaves_the_old_files_whole() -> Result<()> {
 }
 
 #[test]
+fn a_file_in_two_mounts_is_one_file() -> Result<()> {
+    let daemon = with_app(&["--mount=src=data,dst=/one", "--mount=src=data,dst=/two"])?;
+    let script = "cd /one; mkdir d; echo old >d/f; ! cp d/f /two/d && ! mv d/f /two/d &&
+        ! mv d /two && ! mv d /two/d/e && find . -type f -exec cat {} +";
+    assert_eq!(sh(&daemon, script)?.ok()?, "old\n");
+    Ok(())
+}
+
+#[test]
 fn children_and_launchers_share_the_shells_streams() -> Result<()> {
     let daemon = with_app(&["--limit-memory", "64m"])?;
     let script = "c=/proc/self/exe; printf 'a\\nb\\n' >/f

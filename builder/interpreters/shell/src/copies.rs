@@ -47,10 +47,9 @@ pub async fn cp(call: &Context<'_>, options: Options) -> io::Result<i32> {
             .iter()
             .any(|it| it.starts_with("/dev/std") || it.starts_with("/dev/fd/"))
     {
-        let path = |name: &str| if name == "-" { "./-".to_owned() } else { name.to_owned() };
-        let input = filters::open(call, &path(source)).await?;
-        let output = filters::create(call, &path(&destination.name_for(source)), false)?;
-        return filters::copy(&input, &output).await.map(|()| 0);
+        return copy_stream(call, source, &destination.name_for(source), &options)
+            .await
+            .map(|()| 0);
     }
     let mut copier = Copier {
         is_recursive: options.has("r") || options.has("a"),
@@ -70,6 +69,22 @@ pub async fn cp(call: &Context<'_>, options: Options) -> io::Result<i32> {
         Ok(String::new())
     })
     .await
+}
+
+/// Copies from or to one of the shell's descriptors.
+async fn copy_stream(
+    call: &Context<'_>,
+    from: &str,
+    to: &str,
+    options: &Options,
+) -> io::Result<()> {
+    let [from, to] = [from, to].map(|name| if name == "-" { "./-" } else { name });
+    let (input, old) = (filters::open(call, from).await?, identity(&resolve(call.cwd, to)?));
+    match old {
+        Some(_) if options.has("n") => Ok(()),
+        Some(_) if input.device.path().and_then(identity) == old => Err(files::same_file()),
+        _ => filters::copy(&input, &filters::create(call, to, false)?).await,
+    }
 }
 
 pub async fn mv(call: &Context<'_>, options: Options) -> io::Result<i32> {
@@ -107,8 +122,12 @@ fn in_real_directory(path: &Path) -> io::Result<PathBuf> {
     Ok(parent.join(path.file_name().unwrap_or_default()))
 }
 
+/// Two mounts may show one directory, so their paths prove nothing.
 fn check_not_inside(from: &Path, found: &Metadata, to: &Path) -> io::Result<()> {
-    match found.file_type.is_dir() && in_real_directory(to)?.starts_with(fs::canonicalize(from)?) {
+    let source = identity(from).filter(|_| found.file_type.is_dir());
+    match source.is_some()
+        && in_real_directory(to)?.ancestors().any(|it| own_identity(it) == source)
+    {
         true => Err(io::Error::other("a directory cannot go into itself")),
         false => Ok(()),
     }
