@@ -13,7 +13,7 @@ import buses
 import interpreter
 import wheels
 from adaptations import LIMITS
-from recipes import NUMPY, PYDANTIC_CORE, RECIPES
+from recipes import PYDANTIC_CORE, RECIPES
 from recipes.recipe import Recipe
 from wheels import UNBUILDABLE, Omitted
 
@@ -24,7 +24,6 @@ NATIVE_IS_OPTIONAL = set(
     wrapt yarl zope.interface zope_interface""".split()
 )
 NO_RECIPE = "{} {} has native code, which cannot run on Skep; if the app needs it, use a package in pure Python"
-NARROW_INTEGERS = "NumPy's default integer has 32 bits on Skep, and overflows silently; pass `dtype=np.int64` for large values"
 
 
 def install(deps: Path, omitted: Omitted) -> list[str]:
@@ -45,7 +44,7 @@ def install(deps: Path, omitted: Omitted) -> list[str]:
     failing = {name: reason for name, reason in missing.items() if not has_source(deps, name)}
     if linked or failing:
         (deps / "skep-native.json").write_text(json.dumps({"linked": linked, "missing": failing}))
-    return list(dict.fromkeys(missing.values())) + ([NARROW_INTEGERS] if NUMPY.modules[0] in linked else [])
+    return list(dict.fromkeys(missing.values()))
 
 
 def needed(deps: Path, omitted: Omitted) -> list[tuple[Recipe, str]]:

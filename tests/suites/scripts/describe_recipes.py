@@ -30,8 +30,6 @@ class Recipe:
     shipped: str
     needs: list[str]
     note: str
-    # The warnings of a build that has worked.
-    warnings: list[str]
     has_check: bool
     # Differs if the recipe's result or its check can.
     fingerprint: str
@@ -50,7 +48,6 @@ def recipes_in(root: Path = REPOSITORY) -> dict[str, Recipe]:
 def describe(app: Path) -> list[Recipe]:
     sys.path.insert(0, ".")
     import adaptations
-    import native
     import recipes
 
     functions = [node for node in ast.parse(app.read_text("utf-8")).body if isinstance(node, ast.FunctionDef)]
@@ -71,7 +68,6 @@ def describe(app: Path) -> list[Recipe]:
                 shipped=shipped,
                 needs=[tool.name for tool in it.needs],
                 note=getattr(it, "note", ""),
-                warnings=[native.NARROW_INTEGERS] if it is recipes.NUMPY else [],
                 has_check=check is not None,
                 fingerprint=hashlib.sha256(repr(inputs).encode()).hexdigest(),
             )

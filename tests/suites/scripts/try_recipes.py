@@ -79,7 +79,7 @@ def failure(recipe: Recipe, version: str) -> str | None:
         # This installs the packages again, and still reuses a recipe's result for the same inputs.
         build = skep("build", "--no-cache", "-t", image, project)
     # A recipe that fails, or an edit that misses, only makes a build warn.
-    if build.returncode or set(re.findall(r"WARNING: (.*)", build.stdout)) - set(recipe.warnings):
+    if build.returncode or "WARNING: " in build.stdout:
         return build.stdout
     try:
         run = skep("run", "--rm", image, "python", "app.py", recipe.source, timeout=RUN_SECONDS_MAX)

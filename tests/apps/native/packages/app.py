@@ -297,6 +297,11 @@ def check_numpy():
 
     matrix = np.array([[4.0, 1], [2, 3]])
     assert str(np.sqrt(matrix).round(2)) == "[[2.   1.  ]\n [1.41 1.73]]"
+    assert np.arange(100_000).sum() == np.arange(100_000, dtype=np.int32).sum() == 4_999_950_000
+    assert (np.array([100_000]) ** 2)[0] == np.multiply(100_000, 100_000) == 10**10
+    assert np.dtype(int) == np.int_ == np.int64 == (np.array([True]) + 1).dtype and np.ones(1, "u1").sum().dtype == np.uint64
+    assert np.add.reduceat(np.arange(4), np.array([0, 2])).tolist() == [1, 5]
+    raises(TypeError, np.add.reduceat, np.arange(4), np.array([2**32]))
     assert np.sort([3, 1, 2]).tolist() == np.unique([3, 1, 3, 2]).tolist() == [1, 2, 3]
     assert np.allclose(np.linalg.inv(matrix) @ matrix, np.eye(2)) and np.allclose(np.linalg.eigvals(matrix), [5, 2])
     raises(np.linalg.LinAlgError, np.linalg.inv, np.ones((2, 2)))

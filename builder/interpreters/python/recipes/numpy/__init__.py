@@ -11,7 +11,7 @@ from compilers.builtins import BUILTINS
 from compilers.linker import link
 
 from ..recipe import Recipe
-from . import generate, symbols
+from . import generate, integers, symbols
 
 HERE = Path(__file__).parent
 RANDOM = "_bounded_integers _common _generator _mt19937 _pcg64 _philox _sfc64 bit_generator mtrand".split()
@@ -68,6 +68,7 @@ def compile_random(random: Path, flags: list[str]) -> list[Path]:
 
 def compile_numpy(source: Path, version: str, out: Path) -> list[Path]:
     package, core = source / "numpy", source / "numpy/_core"
+    integers.widen(core)
     install_files(source, out)
     generate.configuration(package, out / "files/numpy")
     generate.sources(package)
@@ -98,5 +99,5 @@ NUMPY = Recipe(
     compile=compile_numpy,
     inputs=[HERE, *recursion.INPUTS, *cxx.INPUTS],
     libraries=LIBRARIES,
-    note="Its default integer has 32 bits. See [NumPy](#numpy).",
+    note="Its indices have 32 bits. See [NumPy](#numpy).",
 )
