@@ -99,6 +99,8 @@ fn remove(directory: &Path, name: &str, options: &Options) -> io::Result<()> {
     let is_link = || resolve_new(directory, name).is_ok_and(|it| it.is_symlink());
     match resolve(directory, name).and_then(fs::symlink_metadata) {
         Err(error) if options.has("f") && is_missing(error.kind()) => Ok(()),
+        // A loop of links is not a directory either.
+        Err(_) if options.has("f") && name.ends_with('/') && is_link() => Ok(()),
         Err(error) => Err(error),
         Ok(found) if found.is_dir() && !options.has("r") => Err(io::Error::other("Is a directory")),
         Ok(_) if name.ends_with('/') && is_link() => {
