@@ -99,9 +99,12 @@ fn a_worker_keeps_a_volume_that_an_update_may_return_to() -> Result<()> {
     let resting = "service create -d --name idle --replicas 0 --mount src=idle,dst=/data web:1";
     skep(&swarm, "m1", resting)?.ok()?;
     for node in ["m1", "w1"] {
-        for command in ["volume create idle", "volume prune --all --force", "volume rm idle"] {
+        for command in ["volume create idle", "volume prune --all --force"] {
             skep(&swarm, node, command)?.ok()?;
         }
+        let refused = skep(&swarm, node, "volume rm idle")?.refused()?;
+        ensure!(refused.contains("has the data of service idle"), "{refused}");
+        skep(&swarm, node, "volume rm --force idle")?.ok()?;
     }
     assert_eq!(skep(&swarm, "w1", "volume ls -q")?.ok()?, "data\n");
 

@@ -35,6 +35,6 @@ fn a_command_reaches_a_workers_volume_through_a_follower_and_ends_with_the_leade
     assert_eq!(client.wait()?.code(), Some(1));
     let names = || Ok(swarm[&*follower].skep(&["service", "ls", "--format", "{{.Name}}"])?.stdout);
     wait_for("the next leader to remove the job", names, |names| names == "app\n")?;
-    let is_unused = || Ok(swarm["w1"].skep(&["volume", "rm", "data"])?.code == 0);
+    let is_unused = || Ok(swarm["w1"].skep(&["volume", "rm", "--force", "data"])?.code == 0);
     wait_for("the task to end", is_unused, |is_unused| *is_unused).map(drop)
 }

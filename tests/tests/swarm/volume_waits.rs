@@ -132,7 +132,7 @@ fn a_task_runs_again_on_its_drained_node_if_its_copy_fails() -> Result<()> {
     let (swarm, mut last) = (start(1)?, 0);
     write_until_on(&swarm, "w1", &mut last)?;
     // The check for room passes, but the copy cannot take this name.
-    fs::write(volumes(&swarm, "m1").join("data"), "")?;
+    std::os::unix::fs::symlink("unmounted", volumes(&swarm, "m1").join("data"))?;
     skep(&swarm, "node update --availability drain w1")?.ok()?;
     problem(&swarm, "volume-move-failing")?;
     write_until_on(&swarm, "w1", &mut last)

@@ -119,6 +119,12 @@ fn risk(view: &View, spec: &ServiceSpec) -> Option<String> {
     let has_several = !matches!(spec.mode, Mode::Replicated { replicas: 0 | 1 })
         || spec.labels.contains_key(skep_api::Autoscale::LABEL);
     let spreads = has_several && view.nodes().filter(|node| all_hold(spec, node)).count() > 1;
+    // Replicas that an earlier release has spread stay with their own volumes.
+    let is_spread = || {
+        let tasks = view.service_named(&spec.name).into_iter().flat_map(|it| view.tasks_of(it.id));
+        let mut nodes = tasks.filter(|it| it.is_active()).filter_map(|it| it.node);
+        spreads && nodes.next().is_some_and(|first| nodes.any(|it| it != first))
+    };
     let fix = format!("mount a named volume at {BLOBS_DIRECTORY}");
     match &mount.kind {
         MountKind::Tmpfs { .. } => Some(format!("cannot keep blobs in a tmpfs; {fix}")),
@@ -128,7 +134,7 @@ fn risk(view: &View, spec: &ServiceSpec) -> Option<String> {
         _ if spec.task.component.read_only && !mount.read_only => {
             Some("cannot write blobs, because `read_only` also applies to its volumes".to_owned())
         }
-        MountKind::Volume { .. } if spreads && !stays_on_one_node(view, spec) => Some(
+        MountKind::Volume { .. } if (spreads && !stays_on_one_node(view, spec)) || is_spread() => Some(
             "has separate blobs on each node; to share them, name a bucket in the option `blobs`, \
              or constrain it to one node"
                 .to_owned(),
@@ -174,6 +180,14 @@ mod tests {
         assert_eq!(revealed_credentials(&old, &spec("plain")), None);
         new.labels.clone_from(&old.labels);
         assert_eq!(revealed_credentials(&old, &new), None);
+    }
+
+    #[test]
+    fn replicas_that_are_already_spread_get_a_warning() {
+        let mut swarm = cluster("node n1\nnode n2");
+        swarm.run("svc web replicas=2\nrun");
+        let said = place_blobs(&swarm.view(), &mut spec("scaled"), None, &[IMPORT.into()]).concat();
+        assert!(said.contains("separate blobs on each node"), "{said}");
     }
 
     #[test]
