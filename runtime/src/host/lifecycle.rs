@@ -39,7 +39,12 @@ pub(crate) struct StopSignals {
 }
 
 impl StopSignals {
-    /// Notes the outcome of a guest whose end is also the task's, before its sockets are dropped.
+    /// The same signals for one guest, whose crash does not concern the task's other guests.
+    pub(crate) fn of_guest(&self) -> Self {
+        Self { has_crashed: Arc::default(), ..self.clone() }
+    }
+
+    /// Notes the outcome of a guest, before its sockets are dropped.
     pub(crate) fn note_end(&self, outcome: &crate::Outcome) {
         let is_own_exit = matches!(outcome, crate::Outcome::Exited(_));
         // A failure code after a stop, such as 143, stands for a process that the signal has killed.

@@ -1,6 +1,6 @@
 //! The host's state for one instance, and the linker that gives the imports access to it.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use skep_host_calls::HostState;
 pub(crate) use skep_host_calls::StoreData;
@@ -13,7 +13,6 @@ use wasmtime_wasi::{WasiCtx, WasiCtxBuilder, WasiCtxView, WasiView};
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 use wasmtime_wasi_tls::{WasiTlsCtx, WasiTlsCtxView, WasiTlsView};
 
-use crate::OutputStream;
 use crate::host::files::{Files, FilesView};
 use crate::host::http::{Client, response};
 use crate::host::lifecycle::{self, OpenStdin, StopSignals};
@@ -22,6 +21,7 @@ use crate::host::profile::{self, Interpreter};
 use crate::host::sockets::{SocketsView, UpstreamWaits};
 use crate::host::task::Task;
 use crate::limits::memory::{MemoryMeter, handle_bytes};
+use crate::{Outcome, OutputStream};
 
 /// The most random bytes per call. The host briefly holds two copies.
 const RANDOM_MAX: u64 = 1 << 20;
@@ -37,6 +37,10 @@ pub(crate) struct State {
     pub(crate) upstream_waits: UpstreamWaits,
     table: ResourceTable,
     task: Arc<Task>,
+    /// The signals that its sockets follow. Created with the first one.
+    socket_owner: OnceLock<StopSignals>,
+    /// Set during a handler's call, so that dropping the instance then counts as a kill.
+    pub(crate) is_in_call: bool,
     files: Files,
     pub(super) descriptors: Descriptors,
     pub(crate) memory: MemoryMeter,
@@ -71,6 +75,8 @@ impl State {
             upstream_waits: UpstreamWaits::default(),
             table,
             task: task.clone(),
+            socket_owner: OnceLock::new(),
+            is_in_call: false,
             files: Files::of_task(task),
             descriptors: Descriptors::default(),
             memory: MemoryMeter::new(task.memory.clone()),
@@ -108,6 +114,13 @@ impl State {
         &self.task.stops
     }
 
+    /// Notes how the guest has ended, which decides how its open connections end.
+    pub(crate) fn note_end(&self, outcome: &Outcome) {
+        if let Some(owner) = self.socket_owner.get() {
+            owner.note_end(outcome);
+        }
+    }
+
     pub(crate) fn table(&mut self) -> &mut ResourceTable {
         &mut self.table
     }
@@ -116,6 +129,7 @@ impl State {
         SocketsView {
             table: &mut self.table,
             task: &self.task,
+            owner: &self.socket_owner,
             upstream_waits: &self.upstream_waits,
         }
     }
@@ -123,6 +137,14 @@ impl State {
     pub(crate) fn files(&mut self) -> FilesView<'_> {
         let wasi = WasiFilesystemCtxView { ctx: self.wasi.filesystem(), table: &mut self.table };
         FilesView { wasi, files: &mut self.files }
+    }
+}
+
+impl Drop for State {
+    fn drop(&mut self) {
+        if self.is_in_call {
+            self.note_end(&Outcome::Killed);
+        }
     }
 }
 

@@ -15,13 +15,10 @@ const RUNTIME_PREFIXES: &[&str] =
     &["std::", "core::", "alloc::", "panic_abort::", "__rust", "__cxa_", "runtime."];
 const RUNTIME_FUNCTIONS: &[&str] = &["abort", "rust_panic", "rust_begin_unwind", "rust_oom"];
 
-/// The outcome for the error that ended a guest. The task of a process ends with it.
+/// The outcome for the error that ended a guest.
 pub(crate) fn outcome(state: &State, error: &wasmtime::Error) -> Outcome {
     let outcome = classify(state, error);
-    #[cfg(feature = "wasi-0-3")]
-    if state.process.is_some() {
-        state.stops().note_end(&outcome);
-    }
+    state.note_end(&outcome);
     outcome
 }
 

@@ -248,3 +248,22 @@ async fn a_handler_whose_client_left_is_cancelled_after_a_grace_period() {
     // With the busy instance gone, a stop has nothing to wait for.
     assert_eq!(sandbox.stop(LIMIT).await, Outcome::Stopped, "{}", output.text());
 }
+
+#[tokio::test]
+async fn a_handler_that_traps_or_is_cancelled_resets_its_own_sockets() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    let (bench, stage) = (Bench::new(), stage());
+    let (handle, mut listener) = skep_runtime::listener(std::net::SocketAddr::new(HERE, 9000), 16);
+    stage.network.listeners.lock().insert(9000, handle);
+    let sandbox = bench.start("socket-upload", stage.plan("socket-upload", &[])).await.into();
+    for (path, is_whole) in [("/trap", false), ("/return", true), ("/spin", false)] {
+        let mut client = connect(&sandbox);
+        let request = format!("GET {path} HTTP/1.1\r\nhost: web\r\n\r\n");
+        client.write_all(request.as_bytes()).await.unwrap();
+        let mut upload = std::future::poll_fn(|cx| listener.poll_accept(cx)).await.unwrap().pipe;
+        drop(client);
+        let end = tokio::time::timeout(LIMIT, upload.read_to_end(&mut Vec::new())).await.unwrap();
+        assert_eq!(end.is_ok(), is_whole, "{path}: {end:?}");
+    }
+}

@@ -23,7 +23,7 @@ impl tcp_create_socket::Host for SocketsView<'_> {
             IpAddressFamily::Ipv6 => Family::V6,
         };
         let permit = self.task.sockets.acquire().map_err(error_code)?;
-        let socket = self.table.push(TcpSocket::new(family, permit))?;
+        let socket = self.table.push(self.tcp_socket(family, permit))?;
         Ok(Resource::new_own(socket.rep()))
     }
 }

@@ -21,8 +21,8 @@ mod udp;
 mod udp_host;
 mod upstream;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wasmtime::component::{HasData, ResourceTable};
@@ -31,6 +31,7 @@ use wasmtime_wasi::p2::bindings::sockets::network::ErrorCode;
 pub(crate) use self::module::Socket;
 pub(crate) use self::upstream::UpstreamWaits;
 pub use self::upstream::upstream_addresses;
+use crate::host::lifecycle::StopSignals;
 use crate::host::task::Task;
 use crate::limits::memory::{Charge, MemoryBudget};
 use crate::{NetworkError, PIPE_BUFFER_MAX};
@@ -39,7 +40,16 @@ use crate::{NetworkError, PIPE_BUFFER_MAX};
 pub(crate) struct SocketsView<'a> {
     pub(crate) table: &'a mut ResourceTable,
     pub(crate) task: &'a Arc<Task>,
+    pub(crate) owner: &'a OnceLock<StopSignals>,
     pub(crate) upstream_waits: &'a UpstreamWaits,
+}
+
+impl SocketsView<'_> {
+    /// A socket whose connections are reset if this guest is cut short.
+    fn tcp_socket(&self, family: tcp::Family, permit: SocketPermit) -> tcp::TcpSocket {
+        let owner = self.owner.get_or_init(|| self.task.stops.of_guest());
+        tcp::TcpSocket::new(family, permit).owned_by(owner)
+    }
 }
 
 /// The type that stands for [`SocketsView`] in the linker.

@@ -38,7 +38,8 @@ enum Kind {
 
 impl Socket {
     pub(crate) fn listen(task: &Task, at: SocketAddr) -> Result<Self> {
-        let mut socket = TcpSocket::new(family(at), task.sockets.acquire().map_err(error_code)?);
+        let permit = task.sockets.acquire().map_err(error_code)?;
+        let mut socket = TcpSocket::new(family(at), permit).owned_by(&task.stops);
         socket.set_backlog(BACKLOG_MAX as u64)?;
         socket.start_bind(task, at)?;
         socket.finish_bind()?;
@@ -49,7 +50,8 @@ impl Socket {
 
     /// The attempt begins when the socket is first polled or asked for its addresses.
     pub(crate) fn connect(task: &Arc<Task>, to: SocketAddr) -> Result<Self> {
-        let mut socket = TcpSocket::new(family(to), task.sockets.acquire().map_err(error_code)?);
+        let permit = task.sockets.acquire().map_err(error_code)?;
+        let mut socket = TcpSocket::new(family(to), permit).owned_by(&task.stops);
         socket.start_connect(task, to)?;
         Ok(Self(Kind::Tcp(socket)))
     }

@@ -48,8 +48,7 @@ pub(super) struct Options {
     pub(super) hop_limit: u8,
     pub(super) receive_buffer: u64,
     pub(super) send_buffer: u64,
-    /// The signals of the task or child that has connected or listens. An accepted socket inherits them
-    /// with the options.
+    /// The signals of the guest that has created it. An accepted socket inherits them with the options.
     owner: Option<StopSignals>,
 }
 
@@ -142,6 +141,11 @@ impl TcpSocket {
         }
     }
 
+    pub(super) fn owned_by(mut self, owner: &StopSignals) -> Self {
+        self.options.owner = Some(owner.clone());
+        self
+    }
+
     /// The socket of an accepted connection, which inherits its listener's options.
     pub(super) fn accepted(&self, permit: SocketPermit) -> Self {
         Self {
@@ -176,7 +180,6 @@ impl TcpSocket {
         let mut listener = task.network.listen(addr).map_err(error_code)?;
         listener.set_backlog(self.backlog);
         task.add_listener(listener.closer());
-        self.options.owner = Some(task.stops.clone());
         self.state = State::StartingToListen(listener);
         Ok(())
     }
@@ -217,7 +220,6 @@ impl TcpSocket {
         }
         self.family.check_peer(to)?;
         check_unicast(to.ip())?;
-        self.options.owner = Some(task.stops.clone());
         let network = task.network.clone();
         self.state = State::Connecting(Box::pin(async move { network.connect(to).await }));
         Ok(())

@@ -177,6 +177,8 @@ async fn run(command: &Export, task: &Arc<Task>, instantiations: &Durations) -> 
         Ok(guest) => guest.run(&mut store).await,
         Err(error) => trap::outcome(store.state(), &error),
     };
+    store.state().note_end(&outcome);
+    // A core module's sockets belong to the task.
     task.stops.note_end(&outcome);
     outcome
 }

@@ -161,7 +161,10 @@ impl Instance {
 
     /// Has the guest handle an event. An error says why it failed.
     pub(super) async fn handle(&mut self, event: &Event) -> Result<(), String> {
-        match self.call(event).await {
+        self.store.state_mut().is_in_call = true;
+        let called = self.call(event).await;
+        self.store.state_mut().is_in_call = false;
+        match called {
             Ok(None) => Ok(()),
             Ok(Some(text)) if text.is_empty() => Err("the handler returned an error".to_owned()),
             Ok(Some(text)) => Err(format!("the handler returned an error: {text:.1000}")),

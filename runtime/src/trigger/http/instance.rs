@@ -223,7 +223,10 @@ impl Instance {
         self.store.set_epoch_deadline(1);
         self.store.state_mut().client.trace = Trace::of(request.headers());
         self.store.state().response.enter(Phase::WithoutResponse);
-        self.handle(request, sender, delivery).await?;
+        self.store.state_mut().is_in_call = true;
+        let handled = self.handle(request, sender, delivery).await;
+        self.store.state_mut().is_in_call = false;
+        handled?;
         self.store.state().client.bodies.release_responses();
         self.store.state().response.enter(Phase::Returned);
         Ok(())

@@ -137,7 +137,7 @@ impl HostTcpSocket for SocketsView<'_> {
 
     fn create(&mut self, family: IpAddressFamily) -> SocketResult<Resource<Handle>> {
         let permit = self.task.sockets.acquire().map_err(|error| code(error_code(error)))?;
-        let socket = Tcp::new(TcpSocket::new(family.into(), permit));
+        let socket = Tcp::new(self.tcp_socket(family.into(), permit));
         let socket = self.table.push(socket).map_err(SocketError::trap)?;
         Ok(Resource::new_own(socket.rep()))
     }
