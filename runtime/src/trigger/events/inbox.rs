@@ -29,6 +29,8 @@ const MESSAGE_COST: usize = 512;
 /// The delay before a failed message is repeated. It doubles up to the maximum.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
+/// The failures of a message, without a success of another, after which it may hold up the server.
+const OUTAGE_FAILURES: u32 = 5;
 /// The delay before a new connection. It doubles up to the maximum.
 const RECONNECT_MIN: Duration = Duration::from_millis(250);
 const RECONNECT_MAX: Duration = Duration::from_secs(5);
@@ -62,6 +64,9 @@ pub(super) struct Inbox {
     pub(super) window: usize,
     /// Raised while failed messages fill the window or the inbox.
     warning: Option<Arc<str>>,
+    /// The subscription's successes when a message last failed in a long outage. A broker need not
+    /// state its window, so this raises the warning too.
+    outage: Option<u64>,
     /// Counts the lost connections, because a receipt is valid only on its own.
     connection: u64,
     is_closed: bool,
@@ -85,14 +90,21 @@ struct Attempts {
     counted: u32,
     /// The subscription's successes at the message's last failure.
     successes: Option<u64>,
+    /// The failures since that number changed.
+    in_outage: u32,
 }
 
 impl Attempts {
     /// Notes a failure after that many `successes`, and returns whether it was the last attempt.
     fn fail(&mut self, grant: &TriggerGrant, successes: u64) -> bool {
         let is_outage = self.successes.replace(successes) == Some(successes);
+        self.in_outage = if is_outage { self.in_outage.saturating_add(1) } else { 1 };
         self.counted = self.counted.saturating_add((!(is_outage && grant.outlasts_outages)).into());
         self.counted == grant.attempts
+    }
+
+    fn is_in_long_outage(&self, grant: &TriggerGrant) -> bool {
+        grant.outlasts_outages && self.in_outage >= OUTAGE_FAILURES
     }
 }
 
@@ -157,6 +169,7 @@ impl Inbox {
             bytes: Arc::default(),
             window: usize::MAX,
             warning: None,
+            outage: None,
             connection: 0,
             is_closed: false,
         }
@@ -267,9 +280,11 @@ impl Inbox {
     }
 
     fn update_warning(&mut self) {
-        let Subscription { invoker, name, inbox_bytes_max, .. } = &*self.subscription;
+        let Subscription { invoker, name, inbox_bytes_max, successes, .. } = &*self.subscription;
         let bytes = self.bytes.load(Ordering::Relaxed);
-        match self.waiting.is_held_up(self.window, bytes, *inbox_bytes_max) {
+        let is_full = self.waiting.is_held_up(self.window, bytes, *inbox_bytes_max);
+        let is_outage = self.outage == Some(successes.load(Ordering::Relaxed));
+        match is_outage.then_some(true).or(is_full) {
             Some(true) if self.warning.is_none() => {
                 self.warning = Some(invoker.warn(&format!(
                     "failed messages hold up the subscription: fix their cause, or allow fewer \
@@ -303,6 +318,9 @@ impl Inbox {
             }
             let successes = self.subscription.successes.load(Ordering::Relaxed);
             if !message.attempts.fail(&invoker.grant.borrow(), successes) {
+                if message.attempts.is_in_long_outage(&invoker.grant.borrow()) {
+                    self.outage = Some(successes);
+                }
                 self.waiting.repeat(Instant::now() + retry_delay(message.failures), message);
                 return None;
             }
@@ -352,6 +370,17 @@ mod tests {
             let is_last = |call: &u64| attempts.fail(&grant, call.saturating_sub(outage));
             assert_eq!((1..9000).find(is_last), Some(last), "{outlasts_outages} {outage}");
         }
+    }
+
+    #[test]
+    fn an_outage_is_reported_until_another_message_succeeds() {
+        let (mut grant, mut attempts) = (TriggerGrant::default(), Attempts::default());
+        (grant.attempts, grant.outlasts_outages) = (10, true);
+        let reported = [0, 0, 0, 0, 0, 0, 1].map(|successes| {
+            attempts.fail(&grant, successes);
+            attempts.is_in_long_outage(&grant)
+        });
+        assert_eq!(reported, [false, false, false, false, true, true, false]);
     }
 
     #[tokio::test(start_paused = true)]
