@@ -81,7 +81,7 @@ function clone(value, copies) {
   } else if (tag === "Set" || value instanceof Set) {
     copies.set(value, (copy = new Set()));
     for (const item of [...value]) copy.add(clone(item, copies));
-  } else if (tag === "Error" || value instanceof Error) {
+  } else if (tag === "Error" || value instanceof DOMException) {
     copies.set(value, (copy = copyError(value)));
     if (Object.hasOwn(value, "cause")) put(copy, "cause", clone(value.cause, copies), false);
   } else {
@@ -97,6 +97,8 @@ export function structuredClone(value, options) {
   const transfer = [...(options?.transfer ?? [])];
   if (transfer.some((it) => !(it instanceof ArrayBuffer) || /** @type {any} */ (it).detached))
     throw new DOMException("only an attached ArrayBuffer can be transferred", "DataCloneError");
+  if (new Set(transfer).size < transfer.length)
+    throw new DOMException("an ArrayBuffer can be transferred only once", "DataCloneError");
   const copy = clone(value, new Map());
   for (const buffer of transfer) buffer.transfer(0);
   return copy;

@@ -8,6 +8,12 @@ assert.deepEqual([file.name, file.size, file.type, file.lastModified], ["a.txt",
 assert.equal(structuredClone(new DOMException("late", "AbortError")).name, "AbortError");
 assert.equal(structuredClone(createSecretKey("ab", "utf8")).export().toString(), "ab");
 
+// An object that only inherits from `Error` is an ordinary one.
+assert.equal(structuredClone(Object.assign(Object.create(Error.prototype), { status: 404 })).status, 404);
+const twice = new ArrayBuffer(1);
+assert.throws(() => structuredClone(twice, { transfer: [twice, twice] }), { name: "DataCloneError" });
+assert.equal(twice.byteLength, 1);
+
 const address = "http://localhost/";
 const bare = [AbortController, EventTarget, FormData, Headers, MessageChannel, ReadableStream];
 bare.push(Response, TextDecoder, TextDecoderStream, TextEncoder, URLSearchParams, WritableStream);
