@@ -241,11 +241,14 @@ fn dockers_own_client_attaches_to_a_task_that_runs() -> Result<()> {
          {client} run -t --name keys files:1 tty; {client} logs keys"
     );
     assert_eq!(shell(&daemon, &script)?, "ask Two?: b\ntty : true true\r\ntty : true true\n");
+    let socket = daemon.host().replace("unix://", "");
+    let plain = "http://docker/containers/open/attach?stream=1&stdin=1";
+    let refused = shell(&daemon, &format!("curl -s --unix-socket {socket} -X POST '{plain}'"))?;
+    ensure!(refused.contains("needs an upgraded connection"), "{refused}");
     // A service's task has only its log.
     shell(&daemon, "skep service create -q --name app --stop-grace-period 1ms files:1 wait")?;
     wait_for("the line", || shell(&daemon, "skep logs app"), |log| log.contains("waits"))?;
     let attach = "http://docker/containers/app.1/attach?logs=1&stream=1&stdout=1";
-    let socket = daemon.host().replace("unix://", "");
     let mut user = start(&format!("curl -sN --unix-socket {socket} -X POST '{attach}'"))?;
     user.expect("wait : waits\n")?;
     shell(&daemon, "skep service rm app")?;

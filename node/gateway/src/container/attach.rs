@@ -55,11 +55,14 @@ pub(crate) async fn attach(
     if has_input && is_local {
         return Err(Failure::invalid("a worker cannot attach input: connect to a manager"));
     }
+    if has_input && follows && !upgrade.has_input() {
+        return Err(Failure::invalid(
+            "stdin=1 needs an upgraded connection: send `Connection: Upgrade` and `Upgrade: tcp`",
+        ));
+    }
     let can_run = is_marked(spec) || !task.status.state.is_terminal();
     let attached = match settings.filter(|_| follows && can_run && !is_local) {
-        Some(settings) => {
-            Some(Attached::open(&api, &row, settings, has_input && upgrade.has_input()).await?)
-        }
+        Some(settings) => Some(Attached::open(&api, &row, settings, has_input).await?),
         None => None,
     };
     let (follow, tail) = (follows && attached.is_none(), (!has_past).then_some(0));
