@@ -41,16 +41,21 @@ impl Bucket {
         }
         let is_own = |key: &str, id: &str| names.contains(&marker(directory, key, id));
         let aborted = Box::pin(self.abort_before(cutoff, is_own)).await;
-        // A marker stays for the next attempt.
+        // A marker stays for the next attempt, also if its upload may be on a later page.
         let is_marker = |name: &str| name.ends_with(MARKER_SUFFIX);
-        for name in names.iter().filter(|name| aborted.is_ok() || !is_marker(name)) {
+        for name in names.iter().filter(|name| matches!(aborted, Ok(true)) || !is_marker(name)) {
             self.delete(name).await?;
         }
-        aborted
+        aborted.map(drop)
     }
 
     /// Aborts the multipart uploads that began before `cutoff`, if `is_own` accepts their key and ID.
-    async fn abort_before(&self, cutoff: Time, is_own: impl Fn(&str, &str) -> bool) -> Result<()> {
+    /// Returns whether the listing was complete.
+    async fn abort_before(
+        &self,
+        cutoff: Time,
+        is_own: impl Fn(&str, &str) -> bool,
+    ) -> Result<bool> {
         let (address, login) = (self.address().await?, Some(&self.credentials));
         // The library lacks `ListMultipartUploads`, which differs from this only in its query.
         let mut action = address.list_objects_v2(login);
@@ -59,7 +64,8 @@ impl Bucket {
         action.with_prefix(self.prefix.clone());
         let request = Request::new(Method::GET, action);
         let listing = request.document(&self.client, "ListMultipartUploadsResult").await?;
-        let mut uploads = abandoned_uploads(&self.accept(listing)?, &self.prefix, cutoff);
+        let listing = self.accept(listing)?;
+        let mut uploads = abandoned_uploads(&listing, &self.prefix, cutoff);
         uploads.retain(|(key, id)| is_own(key, id));
         for (key, id) in uploads {
             let action = address.abort_multipart_upload(login, &key, &id);
@@ -69,7 +75,7 @@ impl Bucket {
                 reply => drop(self.accept(reply)?),
             }
         }
-        Ok(())
+        Ok(!listing.contains("<IsTruncated>true<"))
     }
 }
 
