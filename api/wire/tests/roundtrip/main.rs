@@ -7,7 +7,6 @@ mod redact;
 mod request_limits;
 mod rewrite;
 mod secrecy;
-mod services;
 mod status;
 mod strategies;
 mod unary;
