@@ -67,12 +67,13 @@ impl Vault {
     }
 }
 
-/// Deploys the stack `shop`, which has a store and two volumes, and returns its port.
+/// Deploys the stack `shop`, which has a store, a volume and a cache that opts out of backups, and returns its port.
 fn deploy_shop(daemon: &Daemon) -> Result<u16> {
     let port = free_port()?;
-    let mounts = "volumes: ['data:/data', 'cache:/cache'], x-skep: {backup_volumes: [data]}";
+    let mounts = "volumes: ['data:/data', 'cache:/cache']";
+    let volumes = "data: {}, cache: {labels: {skep.backup: 'false'}}";
     let web = format!("image: 'app:1', ports: ['{port}:80'], {mounts}");
-    let compose = format!("services:\n  web: {{{web}}}\nvolumes: {{data: {{}}, cache: {{}}}}\n");
+    let compose = format!("services:\n  web: {{{web}}}\nvolumes: {{{volumes}}}\n");
     daemon.load("store-client", "app:1")?;
     daemon.skep_input(&["stack", "deploy", "-d", "-c", "-", "shop"], compose.as_bytes())?.ok()?;
     get(port, "/default/set/n/marmalade")?;

@@ -399,6 +399,10 @@ fn restore(files: &Path) -> Result<Daemon> {
     let init =
         ["swarm", "init", "--restore", &backup, "--advertise-addr", &own, "--listen-addr", &own];
     daemon.skep_input(&init, &fs::read(files.join("backup.key"))?)?.ok()?;
+    // A state file has no volumes, so the service waits for its own.
+    let problems = || daemon.skep(&["problems", "--format={{.Kind}} {{.Object}}"])?.ok();
+    wait_for("the missing volume", problems, |it| it.contains("volume-missing files"))?;
+    daemon.skep(&["volume", "abandon", "files"])?.ok()?;
     Ok(daemon)
 }
 

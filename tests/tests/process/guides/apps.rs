@@ -122,7 +122,11 @@ fn a_standalone_task_is_started_stopped_and_removed() -> Result<()> {
     reader.write("index.html", "Front")?;
     reader.assume("skep start", "skep ps -a | grep front; test -z \"$(skep ps -q)\"");
     reader.assume("skep rm", "curl localhost:8080/read/data/index.html | grep Front");
+    reader.daemon.load("files", "report:1")?;
+    reader.write("sales.csv", "a,1\n")?;
+    reader.replace("report:1 <", "report:1 copy <");
     reader.follow("apps/standalone-tasks.md", "", &[])?;
+    assert_eq!(reader.sh("head -n 1 report.pdf")?, "a,1\n");
     assert_eq!(reader.sh("skep service ls -q")?, "");
     Ok(())
 }
