@@ -26,6 +26,7 @@ use skep_wire::{from_status, pb};
 use tokio::runtime::Handle;
 
 pub(crate) use self::fallback::{OLDER_TRIED_MAX, with_usable};
+pub(crate) use self::moves::displaced;
 pub(crate) use self::time::{span_seconds, time, with_age};
 use crate::args::BackupTarget;
 use crate::client::Client;

@@ -49,6 +49,8 @@ fn a_missing_volume_is_awaited_until_it_is_attached_restored_or_abandoned() -> R
     write_until_on(&swarm, "w1", &mut last)?;
     let detached = restart_without_disk(&mut swarm, "w1")?;
     problem(&swarm, "volume-missing")?;
+    let refusal = on(&swarm, "w1", "volume create data")?.refused()?;
+    ensure!(refusal.contains("`skep volume abandon data`"), "{refusal}");
     ensure!(!volumes(&swarm, "w1").join("data").exists(), "the volume was created again");
     fs::rename(detached.join("data"), volumes(&swarm, "w1").join("data"))?;
     write_until_on(&swarm, "w1", &mut last)?;
@@ -136,4 +138,37 @@ fn a_task_runs_again_on_its_drained_node_if_its_copy_fails() -> Result<()> {
     skep(&swarm, "node update --availability drain w1")?.ok()?;
     problem(&swarm, "volume-move-failing")?;
     write_until_on(&swarm, "w1", &mut last)
+}
+
+#[test]
+fn a_restore_ignores_the_backup_of_a_leftover_that_a_later_move_has_replaced() -> Result<()> {
+    let swarm = Swarm::form(1, 1)?;
+    swarm.load("rt-http", "web:1")?;
+    let web = "image: 'web:1', volumes: ['data:/data'], deploy: {update_config: {monitor: 1ms}}";
+    let compose = format!("{{volumes: {{data: {{name: data}}}}, services: {{web: {{{web}}}}}}}");
+    let note = |node| volumes(&swarm, node).join("data/_data/note");
+    skep(&swarm, "node update --availability pause m1")?.ok()?;
+    swarm["m1"].skep_input(&["stack", "deploy", "-c", "-", "app"], compose.as_bytes())?.ok()?;
+    fs::write(note("w1"), "in use")?;
+    skep(&swarm, "node update --availability active m1")?.ok()?;
+    for line in ["service scale app_web=2", "service scale app_web=1"] {
+        skep(&swarm, line)?.ok()?;
+    }
+    swarm.wait_tasks("m1", "app_web", 1, |node| node == "w1")?;
+    enable_backups(&swarm)?;
+    // The leftover has the newer backup.
+    for text in ["spare", "still spare"] {
+        fs::write(note("m1"), text)?;
+        skep(&swarm, "backup now")?.ok()?;
+    }
+    let now = std::time::UNIX_EPOCH.elapsed()?;
+    let flags = format!("--to {}.{:09} --key-file key --force", now.as_secs(), now.subsec_nanos());
+    skep(&swarm, "node update --availability drain w1")?.ok()?;
+    swarm.wait_tasks("m1", "app_web", 1, |node| node == "m1")?;
+    for what in ["stack app", "volume data"] {
+        fs::write(note("m1"), "later")?;
+        skep(&swarm, &format!("restore {what} {flags}"))?.ok()?;
+        assert_eq!(fs::read_to_string(note("m1"))?, "in use", "{what}");
+    }
+    Ok(())
 }

@@ -218,7 +218,11 @@ impl Chosen {
     fn backup_node(&self, item: &pb::PendingRestore) -> String {
         let moved = self.header.moves.get(&item.name).and_then(|moves| {
             let lost: Id<Node> = item.lost_node.parse().ok()?;
-            self.source.newest_copies((&item.name, self.at), moves).get(&lost)?.1.node
+            self.source
+                .newest_copies((&item.name, self.at), moves, &Default::default())
+                .get(&lost)?
+                .1
+                .node
         });
         moved.map_or_else(|| item.lost_node.clone(), |node| node.to_string())
     }

@@ -29,7 +29,7 @@ use crate::args::RestoreStack;
 use crate::backup::mounts::{self, mounted};
 use crate::backup::rebuild::load_image;
 use crate::backup_save::is_named;
-use crate::backup_source::Source;
+use crate::backup_source::{Source, displaced};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
@@ -329,7 +329,9 @@ impl SavedStack<'_> {
                 moves = self.header.moves.get(name).cloned().unwrap_or_default();
             }
             let current = crate::volume::current_nodes(client, name).await?;
-            let backups = self.source.newest_copies((name, self.at), &moves);
+            let displaced = displaced(&self.header, name, &moves);
+            let ignored = displaced.clone().unwrap_or_default();
+            let backups = self.source.newest_copies((name, self.at), &moves, &ignored);
             let copies = Vec::from_iter(present.iter().filter(|it| it.name == *name).cloned());
             let holders = self.holders(name, nodes, &moves);
             for node in &holders {
@@ -352,12 +354,8 @@ impl SavedStack<'_> {
                     plan.separate.nodes.extend(others.map(|it| current.get(it).unwrap_or(it)));
                     let earlier = plans.iter().filter(|it| it.name == *name);
                     plan.separate.nodes.extend(earlier.map(|it| it.node));
-                    if plans.iter().any(|other| plan.has_destination_of(other)) {
-                        let message =
-                            format!("several backups of volume {name} would go to one node");
-                        return Err(CliError::new(message).hint(format!(
-                            "run `skep restore volume {name}@HOST`, then add `--keep-data`"
-                        )));
+                    if displaced.is_none() || plans.iter().any(|it| plan.has_destination_of(it)) {
+                        return Err(several_backups(name));
                     }
                     plans.push(plan);
                 } else {
@@ -489,6 +487,11 @@ fn may_lack_later_state<'a>(
     let mut later = Vec::from_iter(set.filter(|it| it.ordinal >= state.ordinal));
     later.order_by_key(|it| it.ordinal);
     later.windows(2).any(|two| two[0].time < at && two[1].ordinal > two[0].ordinal + 1)
+}
+
+fn several_backups(name: &str) -> CliError {
+    CliError::new(format!("several backups of volume {name} would go to one node"))
+        .hint(format!("run `skep restore volume {name}@HOST`, then add `--keep-data`"))
 }
 
 fn without_backup(kind: &str, name: &str) -> String {

@@ -27,7 +27,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 
 use super::Step;
 use crate::backup::lineage;
-use crate::backup_source::Source;
+use crate::backup_source::{Source, displaced};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::transfer::{blocking, upload};
@@ -196,8 +196,16 @@ pub(super) async fn holder_then(
     at: Option<Time>,
 ) -> CliResult<Option<String>> {
     let moves = crate::volume::moved_to(client, name).await?;
-    let newest = source.newest_copies((name, at), &moves);
-    let only = newest.values().next().filter(|_| newest.len() == 1 && !moves.is_empty());
+    let Some((set, state)) = source.find(&Subject::State, at).filter(|_| !moves.is_empty()) else {
+        return Ok(None);
+    };
+    // Without a readable state, the user names the node.
+    let header = source.header(state.name(set)).await.ok();
+    let Some(displaced) = header.and_then(|it| displaced(&it, name, &moves)) else {
+        return Ok(None);
+    };
+    let newest = source.newest_copies((name, at), &moves, &displaced);
+    let only = newest.values().next().filter(|_| newest.len() == 1);
     Ok(only.and_then(|(_, it)| it.node).map(|node| node.to_string()))
 }
 
