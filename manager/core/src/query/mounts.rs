@@ -215,6 +215,15 @@ pub(crate) fn source_of<'a>(view: &View, spec: &'a ServiceSpec, name: &str) -> O
     })
 }
 
+/// Whether `spec` could have the volume `name` on a node that is not in the swarm, by the fixed parts
+/// of a template.
+pub(crate) fn may_name_after_a_node(spec: &ServiceSpec, name: &str) -> bool {
+    sources(spec).filter(|source| is_per_node(spec, source)).any(|source| {
+        let parts = source.split_once("{{").zip(source.rsplit_once("}}"));
+        parts.is_some_and(|((start, _), (_, end))| name.starts_with(start) && name.ends_with(end))
+    })
+}
+
 /// Whether a mount of `spec` with this source has other data on each node, and never moves.
 pub(crate) fn is_per_node(spec: &ServiceSpec, source: &str) -> bool {
     !is_numbered(spec) || refers_to(source, ".Node.")

@@ -30,7 +30,7 @@ pub(crate) use self::hold::Hold;
 use super::coverage::may_run_on;
 use super::global_jobs;
 use super::volumes::{chosen_volumes, is_mounted_by};
-use crate::query::mounts::Mounts;
+use crate::query::mounts::{Mounts, may_name_after_a_node};
 use crate::query::tenancy::allowed::allows_node;
 use crate::state::{Change, Key, LostNode, LostVolume, Object, Rebuild, View, is_global};
 use crate::write::stores::StoreName;
@@ -461,8 +461,9 @@ impl<'a> State<'a> {
     fn suits(&self, volume: &str, node: &Node) -> bool {
         let view = self.view;
         let mut users = view.services().filter(|it| is_mounted_by(view, it, volume)).peekable();
+        let is_per_node = || view.services().any(|it| may_name_after_a_node(&it.spec, volume));
         is_active(node)
-            && (users.peek().is_none()
+            && ((users.peek().is_none() && !is_per_node())
                 || users.any(|it| !is_global(it) && may_run_on(view, it, node)))
     }
 

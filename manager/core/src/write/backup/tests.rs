@@ -330,6 +330,24 @@ fn naming(new: &str) -> Request {
 }
 
 #[test]
+fn a_volume_that_is_named_after_its_node_waits_for_the_successor() {
+    let (mut swarm, source) = (swarm("node old"), "data-{{.Node.Hostname}}");
+    let changes = with_volume(&mut swarm, &["edge", "mode=global"], source, "");
+    swarm.apply(changes);
+    hold_volume(&mut swarm, "old", "data-old");
+    let first = join(&mut swarm, "x");
+    swarm.apply(lose_nodes(&swarm.view(), first, false));
+    swarm.apply(vec![start_rebuild(&swarm.view(), "source".into())]);
+    let mut place = |host: Option<&str>| {
+        let joined = host.map(|host| join(&mut swarm, host));
+        step(&mut swarm, &Request { place: true, release: true, ..Request::default() });
+        assert_eq!(progress(&swarm.view()).unwrap().pending[0].node, joined);
+        hosts(&swarm, "edge")
+    };
+    assert_eq!([place(None), place(Some("old"))], [["x"], ["x"]]);
+}
+
+#[test]
 fn a_node_can_be_named_as_a_successor_after_it_has_joined() {
     for has_volume in [false, true] {
         let mut swarm = rebuild_with_node_data(has_volume);
