@@ -106,6 +106,9 @@ pub(crate) async fn create_volume(
         labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
     }
     let volumes = swarm.volume_store().await?;
+    if volumes.inspect(&name).is_err() {
+        Box::pin(swarm.check_volume_creation(&name)).await?;
+    }
     let made = tokio::task::spawn_blocking(move || volumes.create(&name, labels)).await;
     let made = made.map_err(|error| Error::internal(format!("creating a volume: {error}")))??;
     Ok(made.into())

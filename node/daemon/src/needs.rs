@@ -154,6 +154,21 @@ impl Swarm {
         kept
     }
 
+    /// Refuses to put an empty volume in the place of a missing one that a service needs.
+    pub(crate) async fn check_volume_creation(&self, name: &str) -> Result<()> {
+        let mut request = pb::ListDependentsRequest::default();
+        name.clone_into(&mut request.name);
+        request.set_kind(ResourceKind::Volume);
+        let dependents = self.dependents(Caller::Local, &request).await?;
+        if dependents.iter().all(|it| it.kind != "missing-volume") {
+            return Ok(());
+        }
+        let message = format!("create {name}: the volume is missing from this node's disk");
+        Err(Error::new(ErrorKind::FailedPrecondition, message).hint(format!(
+            "`skep problems` lists your choices, and `skep volume abandon {name}` starts empty"
+        )))
+    }
+
     /// Removes a volume that no dependent blocks.
     pub(crate) async fn remove_volume(&self, by: Caller, request: &pb::VolumeByName) -> Result<()> {
         let (volumes, name) = (self.volume_store().await?, &request.name);

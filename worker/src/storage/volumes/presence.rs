@@ -22,6 +22,8 @@ impl Volumes {
         let is_missing =
             |name: &&String| !self.is_present(name) && !self.0.state.lock().removed.contains(*name);
         let Some(name) = grant.recorded_volumes.iter().find(is_missing) else { return Ok(()) };
+        // The managers list the wait once a report lacks the volume, and its record may be newer than the last one.
+        self.0.changed.send_replace(());
         let message = format!("waiting for volume {name}, which is missing from its node's disk");
         Err(Error::new(ErrorKind::FailedPrecondition, message)
             .hint("`skep problems` lists your choices"))

@@ -111,6 +111,11 @@ impl Needs<'_> {
                     || matches!(it.cause, Cause::Current(id) if view.service(id).is_some_and(is_global))
             });
         }
+        if node.is_some_and(|it| view.missing_volume(name, it).is_some())
+            && !self.dependents.is_empty()
+        {
+            self.add(("missing-volume", name, ""), "its data may return", None);
+        }
         let current = node.and_then(|node| view.current_copy_of(name, node));
         if let Some(current) = current.filter(|it| !view.is_within_reach(name, *it)) {
             let reason = format!("its copy on {} is out of reach", moves::hostname(view, current));

@@ -132,7 +132,9 @@ fn choices(view: &View, name: &str, node: Id<Node>) -> String {
             ", or restore the volume with `skep restore volume {name}@{host}{elsewhere} --key-file FILE`"
         );
     } else if !view.is_lost(node) && view.missing_volume(name, node).is_some() {
-        text += &format!(", or restore an export with `skep volume import {name} FILE`");
+        text += &format!(
+            ", or scale the service to 0 and run `skep volume import {name} FILE` on {host}"
+        );
     }
     let volume = view.volume(name, node);
     let mut earlier = volume.iter().flat_map(|it| &it.earlier).filter(|it| {

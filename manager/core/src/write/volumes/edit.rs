@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use skep_api::{Id, Node, map_of};
 
-use crate::query::volumes::{SlotState, is_running, released, slot_of, slot_state};
+use crate::query::volumes::{
+    SlotState, is_running, last_run, ran_at, released, slot_of, slot_state,
+};
 use crate::state::{Change, CopyCause, EarlierCopy, View, Volume};
 
 /// The copies that are gone, and that a record still names so that their backups lead to it.
@@ -97,9 +99,18 @@ impl<'a> Edit<'a> {
                 copy.is_removed |= copy.node == node;
                 copy.is_final |= is_current;
             }
-            volume.is_removed |= is_current;
-            if is_current && !volume.slots.keys().any(is_in_use) {
+            // A node may repeat its report.
+            if !is_current || std::mem::replace(&mut volume.is_removed, true) {
+                continue;
+            }
+            if !volume.slots.keys().any(is_in_use) {
                 volume.bound_ns = Some(view.time().as_nanos());
+            } else {
+                // Only a later run may bring the record back.
+                for (key, since) in &mut volume.slots {
+                    let last = slot_of(view, key).and_then(|it| last_run(view, it.0.id, it.1));
+                    *since = last.and_then(ran_at).map_or(0, |it| it.as_nanos()).max(*since);
+                }
             }
         }
         self.named(name).retain(|it| !is_void(view, it));

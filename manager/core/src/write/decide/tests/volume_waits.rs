@@ -87,6 +87,14 @@ fn a_missing_volume_is_expected_until_it_returns_or_is_abandoned() {
 }
 
 #[test]
+fn an_earlier_run_does_not_bring_an_abandoned_volume_back() {
+    let mut swarm = after("wait 10; update db env=A=1; wait 10; loses n3; lead; abandon; lead");
+    assert!(!is_expected(&swarm, "db.1"));
+    play(&mut swarm, "holds n3 data");
+    assert!(is_expected(&swarm, "db.1"));
+}
+
+#[test]
 fn the_grant_names_a_recorded_volume() {
     let swarm = after("loses n3");
     let items = crate::assignments(&swarm.view(), id(&swarm, "n3"));
