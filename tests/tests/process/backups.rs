@@ -136,9 +136,11 @@ fn a_swarm_is_rebuilt_from_a_directory_and_no_service_starts_before_its_data() -
     refused(&new, &restore, "cannot restore store shop/default")?;
     assert_eq!(get(ann, "/default/get/n")?, "quince");
     let tasks = || skep(&new, "service ps --no-trunc shop_web")?.ok();
-    wait_for("the reason", tasks, |tasks| tasks.contains("data not yet restored"))?;
+    wait_for("the reason", tasks, |tasks| tasks.contains("until `skep backup restore` is"))?;
     fs::write(&damaged, intact)?;
     assert!(skep(&new, &restore)?.ok()?.contains("The swarm is rebuilt, and its services"));
+    // The cache has no backup, and only an operator lets its task start without it.
+    wait_for("the wait for the cache", || skep(&new, "volume abandon shop_cache")?.ok(), |_| true)?;
     assert_eq!(get(shop, "/default/get/n")?, "marmalade");
     assert_eq!(fs::read_to_string(note(&new))?, "marmalade");
     assert_eq!(skep(&new, "node ls -q")?.ok()?.lines().count(), 1);

@@ -68,8 +68,8 @@ fn the_shop_gets_a_port_an_egress_list_and_a_volume() -> Result<()> {
     let reader = Reader::with_shop()?;
     // The first changes the machine. `guide_examples.rs` runs the second, and `nodes.rs` the third.
     reader.follow("services/networking.md", "", &["sysctl", "skep daemon", "network check"])?;
-    // `remote.rs` runs the first, and the multi-node tests the second.
-    reader.follow("data/volumes.md", "", &["ssh://", "volume move"])?;
+    // `remote.rs` runs the first, and the multi-node tests the others.
+    reader.follow("data/volumes.md", "", &["ssh://", "volume move", "volume abandon"])?;
     reader.follow("apps/databases.md", "", &[])
 }
 

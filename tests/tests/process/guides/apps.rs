@@ -148,19 +148,19 @@ fn blobs_are_kept_in_a_volume_and_in_a_bucket() -> Result<()> {
 
     reader.stand_in("blob-client", "build: .")?;
     reader.write("s3.key", "ann:sesame")?;
-    reader.replace("x-skep:", &reader.filled("ports: ['8081:80']\n    x-skep:"));
+    reader.replace("  web:\n", &reader.filled("  web:\n    ports: ['8081:80']\n"));
     let deploy_and_upload = |fragment: &str| {
         reader.save(guide, fragment, "compose.yaml")?;
         reader.sh("skep stack deploy --build shop")?;
         reader.sh(&reader.filled("curl --fail -T cat.jpg 'localhost:8081/put?cat.jpg'"))
     };
-    deploy_and_upload("backup_volumes")?;
+    deploy_and_upload("web-blobs:/var")?;
     reader.sh("skep volume export shop_web-blobs | tar -t | grep box/cat.jpg")?;
     deploy_and_upload("bucket:")?;
     ensure!(bucket.requests("/media/shop/box/cat.jpg").iter().any(|it| it.body == "A cat"));
 
     let _second = worker(&reader, "node2")?;
-    reader.follow(guide, "## Limit, share or back up", &[])
+    reader.follow(guide, "## Limit or share", &[])
 }
 
 #[test]

@@ -70,7 +70,7 @@ fn the_data_of_the_shop_is_protected_and_a_rollback_keeps_it() -> Result<()> {
     reader.follow("swarm/operations.md", "## Managers", &[])?;
     reader.replace("/mnt/backups", &reader.daemon.dir().join("backups").display().to_string());
     reader.follow("data/backups.md", "## Enable backups", &["backup-s3"])?;
-    let service = block(guide, "backup_volumes")?.replace('\n', "\n    ");
+    let service = block(guide, "uploads:/uploads")?.replace('\n', "\n    ");
     let compose = fs::read_to_string(reader.dir()?.join("compose.yaml"))?;
     reader.write("compose.yaml", &format!("{compose}    {service}\nvolumes: {{uploads: }}\n"))?;
     reader.sh("skep stack deploy --build; skep store create shop/default")?;
@@ -106,7 +106,8 @@ fn the_data_of_a_lost_node_is_restored() -> Result<()> {
     reader.replace("node1", "lost");
     // A reader confirms at a prompt.
     reader.replace("restore store", "restore store --force");
-    reader.follow("data/recovery.md", "## A node or its disk", &[])?;
+    // It is the alternative to the restore, and `swarm/volume_waits.rs` runs it.
+    reader.follow("data/recovery.md", "## A node or its disk", &["volume abandon"])?;
     assert_eq!(reader.sh("skep store get shop/default greeting")?.trim(), "hello");
     Ok(())
 }
