@@ -115,7 +115,20 @@ fn npm_packages(dir: &str, packages: &[&str]) -> Result<()> {
 /// Installs missing tools, with a notice.
 pub(crate) fn test_programs() -> Result<()> {
     programs(NEEDED)?;
+    nginx()?;
     postgres()
+}
+
+/// Installs nginx without its service, which would listen on port 80.
+fn nginx() -> Result<()> {
+    if found("/usr/sbin/nginx") {
+        return Ok(());
+    }
+    // The package neither starts nor enables a masked unit. Without systemd, a runlevel decides.
+    let mask = "mkdir -p /etc/systemd/system && ln -sf /dev/null /etc/systemd/system/nginx.service";
+    run(as_root()?.args(["sh", "-c", mask]))?;
+    packages(&["nginx"])?;
+    run(as_root()?.args(["sh", "-c", "update-rc.d nginx disable && invoke-rc.d nginx stop"]))
 }
 
 /// Installs PostgreSQL's server without the default cluster, which the package would start.

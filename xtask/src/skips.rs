@@ -78,6 +78,7 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("/usr/sbin/mosquitto", &["mosquitto"]),
     ("mosquitto_pub", &["mosquitto", "nats_server"]),
     ("/usr/sbin/nats-server", &["nats_server"]),
+    ("/usr/sbin/nginx", &["debians_nginx"]),
     ("socat", &["socat", "modbus"]),
     (PYMODBUS, &["modbus"]),
     (SERIAL_ASYNCIO, &["modbus"]),

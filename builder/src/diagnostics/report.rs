@@ -25,13 +25,6 @@ impl Origin {
         Self::File { name: name.into(), line: Some(line) }
     }
 
-    /// `place` is `NAME` or `NAME:LINE`.
-    pub(crate) fn of_place(place: &str) -> Self {
-        let split =
-            place.rsplit_once(':').and_then(|it| Some(Self::line(it.0, it.1.parse().ok()?)));
-        split.unwrap_or_else(|| Self::file(place))
-    }
-
     /// The first line of the file that contains `needle`.
     pub(crate) fn of_text(name: impl Into<String>, text: &str, needle: &str) -> Self {
         let line = text.lines().position(|line| line.contains(needle)).map(|index| index + 1);
@@ -111,9 +104,15 @@ impl Report {
 
     /// Adds an item to the command's list. `text` is only the fact.
     pub(crate) fn list(&mut self, origin: &Origin, text: impl Display, effect: Effect) {
+        self.risk(origin, &text.to_string(), "", effect);
+    }
+
+    /// The same for an item that must be accepted again if its `source` changes.
+    pub(crate) fn risk(&mut self, origin: &Origin, text: &str, source: &str, effect: Effect) {
         #[cfg(test)]
         add_new(&mut self.messages, format!("Warning: {origin}: {text}"));
-        self.unknowns.add(Item { origin: origin.clone(), text: text.to_string(), effect });
+        let (origin, text, source) = (origin.clone(), text.to_owned(), source.to_owned());
+        self.unknowns.add(Item { origin, text, effect, source });
     }
 
     pub(crate) fn extend(&mut self, other: Self) {

@@ -54,6 +54,8 @@ pub(super) struct Item {
     pub(super) origin: Origin,
     pub(super) text: String,
     pub(super) effect: Effect,
+    /// The setting as it is written, so that a key does not accept a changed one. It is not shown.
+    pub(super) source: String,
 }
 
 impl Item {
@@ -63,7 +65,7 @@ impl Item {
             Origin::File { name, .. } => name.as_str(),
             _ => "",
         };
-        let hash = Sha256::digest(format!("{file}\n{}", self.text));
+        let hash = Sha256::digest(format!("{file}\n{}{}", self.text, self.source));
         hash[..4].iter().fold(String::new(), |key, byte| format!("{key}{byte:02x}"))
     }
 }
@@ -102,8 +104,9 @@ impl Unknowns {
         keys.extend(items.iter().map(Item::key));
         keys.dedup();
         let (keys, list) = (keys.join(","), entries(&items, usize::MAX));
-        let error = Error::new(format!("building {name} could lose or expose data:{list}"))
-            .hint(format!("to go on anyway, set the build argument {ACCEPT_ARGUMENT}={keys}"));
+        let error = Error::new(format!("building {name} could lose or expose data:{list}")).hint(
+            format!("to go on anyway, set the build argument or variable {ACCEPT_ARGUMENT}={keys}"),
+        );
         Err(Error { acceptance: Some(keys.into()), ..error })
     }
 
@@ -152,7 +155,8 @@ mod tests {
     fn list(items: &[(usize, &str, Effect)]) -> Unknowns {
         let all = Unknowns::default();
         for (line, text, effect) in items.iter().cloned() {
-            all.add(Item { origin: Origin::line("f", line), text: text.to_owned(), effect });
+            let (origin, source) = (Origin::line("f", line), String::new());
+            all.add(Item { origin, text: text.to_owned(), effect, source });
         }
         all
     }

@@ -30,9 +30,9 @@ const NPM_LOCK_BYTES_MAX: u64 = 512 << 20;
 const KEPT_BYTES_MAX: u64 = 256 << 20;
 /// Reaches `api/src/index.js` in a site at `apps/web/dist`. Of deeper files, only Python's are kept.
 const TEXT_DEPTH_MAX: usize = 6;
-const TEXT_EXTENSIONS: [&str; 23] = [
-    "cfg", "cjs", "cts", "env", "go", "in", "js", "json", "jsonc", "jsx", "lock", "lockb", "mjs",
-    "mts", "rb", "rs", "sh", "toml", "ts", "tsx", "txt", "wit", "yaml",
+const TEXT_EXTENSIONS: [&str; 24] = [
+    "cfg", "cjs", "conf", "cts", "env", "go", "in", "js", "json", "jsonc", "jsx", "lock", "lockb",
+    "mjs", "mts", "rb", "rs", "sh", "toml", "ts", "tsx", "txt", "wit", "yaml",
 ];
 const TEXT_NAMES: [&str; 3] = [".yarnrc.yml", "config.yml", "go.mod"];
 /// A compose file is often above its projects, as with `services/web`.

@@ -5,6 +5,7 @@ pub(crate) mod dockerfile;
 pub(crate) mod dockerignore;
 pub(crate) mod document;
 pub(crate) mod gettext;
+pub(crate) mod hosts;
 pub(crate) mod names;
 pub(crate) mod npm_lock;
 pub(crate) mod package;

@@ -35,6 +35,7 @@ pub use self::transcript::Transcript;
 use crate::diagnostics::{ACCEPT_ARGUMENT, Error, Origin, Report, Result, Unknowns};
 use crate::facts::{Facts, Purpose};
 use crate::plan::dockerfile::choice::DOCKERFILE_ARGUMENT;
+use crate::plan::hosts::PathRules;
 use crate::plan::stack::exports::Role;
 use crate::plan::stack::withheld;
 use crate::plan::{self, Plan, Request, Service, marker, scope};
@@ -153,9 +154,10 @@ impl Job<'_> {
     /// Fills `report` with the plan, as far as it can be made. None of the project's code runs,
     /// but a Python app's wheels are downloaded.
     pub fn explain(&self, report: &mut Report) -> Result<()> {
-        let planned = self.prepare(report).and_then(|prepared| match prepared {
+        let mut rules = None;
+        let planned = self.prepare(&mut rules, report).and_then(|prepared| match prepared {
             Some(prepared) => prepared.explain(self, report),
-            None => self.explain_project(report),
+            None => self.with_rules(rules.as_ref()).explain_project(report),
         });
         planned.and(self.list_accepted(report))
     }
@@ -178,6 +180,9 @@ impl Job<'_> {
                 interpreted::explain::python_app(self, &app, &surveyed.facts, report)
             }
             Plan::Site(..) | Plan::JavaScript(_, None) => {
+                if let Plan::Site(..) = plan {
+                    plan::hosts::check_sources(&surveyed.facts, report);
+                }
                 report.choose("files", "chosen once the build script has run", &Origin::Default);
                 Ok(())
             }
@@ -188,7 +193,7 @@ impl Job<'_> {
     /// Fails if the project has no plan. Nothing runs or is downloaded.
     pub fn check(&self) -> Result<()> {
         let mut report = Report::default();
-        match self.prepare(&mut report)? {
+        match self.prepare(&mut None, &mut report)? {
             Some(prepared) => prepared.check(self)?,
             None => self.check_project()?,
         }
@@ -205,8 +210,10 @@ impl Job<'_> {
 
     pub async fn run(&self) -> Result<Artifact> {
         let _lock = self.wait_for_trees().await;
-        let (prepared, skipped) =
-            self.checked(|report| Ok((self.prepare(report)?, report.guesses.skipped.clone())))?;
+        let mut rules = None;
+        let (prepared, skipped) = self.checked(|report| {
+            Ok((self.prepare(&mut rules, report)?, report.guesses.skipped.clone()))
+        })?;
         match prepared {
             Some(prepared) => {
                 Ok(interpreted::with_skipped(Box::pin(prepared.run(self)).await?, skipped))
@@ -215,7 +222,10 @@ impl Job<'_> {
                 // These would count as changed inputs.
                 let mut variables = self.variables.clone();
                 variables.retain(|name, _| name != DOCKERFILE_ARGUMENT && name != ACCEPT_ARGUMENT);
-                Box::pin(Job { variables: &variables, ..*self }.run_project()).await
+                Box::pin(
+                    Job { variables: &variables, ..self.with_rules(rules.as_ref()) }.run_project(),
+                )
+                .await
             }
         }
     }
@@ -327,6 +337,7 @@ impl Job<'_> {
             private,
             contexts,
             start: self.docker.start,
+            path_rules: self.docker.path_rules,
             starts_from_local_data: false,
         }
     }
@@ -350,10 +361,24 @@ impl Job<'_> {
 
     /// Moves the report's unknown items to the command's list. Fails if one needs to be accepted.
     fn list_accepted(&self, report: &Report) -> Result<()> {
-        let accepted = self.variables.get(ACCEPT_ARGUMENT).and_then(Option::as_deref);
-        let checked = report.unknowns.require_accepted(self.name, accepted.unwrap_or_default());
+        // `skep up` has no build arguments without a compose file.
+        let inherited = std::env::var(ACCEPT_ARGUMENT).unwrap_or_default();
+        let accepted = format!("{},{inherited}", self.accepted());
+        let checked = report.unknowns.require_accepted(self.name, &accepted);
         self.unknowns.append(&report.unknowns);
         checked
+    }
+
+    fn accepted(&self) -> &str {
+        let own = self.variables.get(ACCEPT_ARGUMENT).and_then(Option::as_deref);
+        own.unwrap_or(self.docker.accepted)
+    }
+
+    /// The job of a project that is built without its Dockerfile, of whose settings `rules` remain.
+    fn with_rules<'a>(&'a self, path_rules: Option<&'a PathRules>) -> Job<'a> {
+        let mut docker = self.docker;
+        (docker.path_rules, docker.accepted) = (path_rules, self.accepted());
+        Job { docker, ..*self }
     }
 
     fn announce(&self) {

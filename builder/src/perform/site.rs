@@ -63,7 +63,7 @@ pub(super) async fn build(
     let location = found.location(project, name);
     let site = site.at(location);
     job.announce_as(&site);
-    let files = job.reported(|report| site::select(project, location, request, report))?;
+    let files = job.checked(|report| site::select(project, location, request, report))?;
     let inputs = sources::inputs(job.context, &root, &files);
     let mut stamps = files.entries.keys().filter_map(|name| BuildFiles::stamp(&root.join(name)));
     let is_output = DIRECTORIES[2..].iter().any(|name| root.ends_with(name))

@@ -14,6 +14,7 @@ pub(crate) mod follow;
 mod framework;
 pub(crate) mod go;
 mod guesses;
+pub(crate) mod hosts;
 mod install_scripts;
 mod instance;
 mod javascript;
@@ -75,6 +76,8 @@ pub(crate) struct Request<'a> {
     pub(crate) contexts: &'a [PathBuf],
     /// What a Dockerfile or the service's command starts.
     pub(crate) start: Option<&'a Start>,
+    /// What a site's files must pass, if the settings of its web server have been read.
+    pub(crate) path_rules: Option<&'a hosts::PathRules>,
     /// The databases that the developer has set up are copied to the service's volume, if it has one.
     pub(crate) starts_from_local_data: bool,
 }

@@ -17,8 +17,8 @@ use crate::formats::procfile::PROCFILE;
 const PYTHON: [&str; 3] = ["3", "14", "0"];
 const PYTHON_FILES: [&str; 2] = [".python-version", "runtime.txt"];
 const NODE_FILES: [&str; 2] = [".nvmrc", ".node-version"];
-/// They can redirect requests or protect paths.
-pub(super) const OTHER_HOSTS: [&str; 4] =
+/// They can redirect requests or set headers.
+const OTHER_HOSTS: [&str; 4] =
     ["netlify.toml", "vercel.json", "staticwebapp.config.json", ".htaccess"];
 
 pub(super) fn check(
@@ -47,10 +47,7 @@ pub(super) fn check(
         Kind::App(app) => app,
         Kind::Site(_) => {
             for name in OTHER_HOSTS.into_iter().filter(|name| facts.has_file(name)) {
-                let risk = exposure(facts, name);
-                let text = format!(
-                    "its settings do not apply{risk}; put rules in `_headers` and `_redirects`"
-                );
+                let text = "its settings do not apply; put rules in `_headers` and `_redirects`";
                 report.warn(&Origin::file(name), text);
             }
             return;
@@ -78,13 +75,6 @@ pub(super) fn check(
             }
         }
     }
-}
-
-/// The end of a warning that the rules in the file `name` do not apply.
-pub(super) fn exposure(facts: &Facts, name: &str) -> &'static str {
-    let text = facts.text(name).unwrap_or_default().to_lowercase();
-    let protects = ["basic-auth", "role", "authtype"].iter().any(|word| text.contains(word));
-    if protects { ", so the paths that it protects are PUBLIC" } else { "" }
 }
 
 /// The older Python that a version manager's file names, or else a Dockerfile that is not followed.

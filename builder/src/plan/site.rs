@@ -7,9 +7,10 @@ use ignore::gitignore::GitignoreBuilder;
 use skep_api::site_rules::{self, Action, Found, SiteRules};
 
 use super::files::{Content, Selection, Selector};
-use super::{Request, settings, wrangler};
+use super::{Request, hosts, wrangler};
 use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::facts::Facts;
+use crate::formats::proxy::Finding;
 
 /// Where a site is looked for. Bundlers read the first two, and write one of the others.
 pub(crate) const DIRECTORIES: [&str; 6] = [".", "public", "dist", "build", "out", "_site"];
@@ -91,12 +92,12 @@ pub(crate) fn select(
     // The sources of other services must not be served.
     selector.keep_private(request.contexts, &Origin::file("the compose file"));
     // These may hold passwords and variables.
-    let names = wrangler::FILES.into_iter().chain(settings::OTHER_HOSTS);
-    let paths = Vec::from_iter(names.map(|name| project.root.join(name)));
+    let paths = wrangler::FILES.map(|name| project.root.join(name));
     selector.keep_private(&paths, &Origin::Default);
     let mut selection = selector.select(report)?;
     omit_ignored_assets(location, &mut selection, report);
     omit_functions(project, location, &mut selection, report);
+    hosts::check(project, location, request.path_rules, &mut selection, report);
     if !selection.entries.values().any(|path| facts.has_file(path)) {
         let root = facts.root.join(root);
         let message = format!("cannot build {}: {} has no files", request.name, root.display());
@@ -149,8 +150,13 @@ fn omit_functions(
         location.facts.has(&worker).then(|| (location.facts.root.join(&worker), worker.as_path()));
     for (path, name) in functions.into_iter().chain(own) {
         selection.entries.retain(|_, real| !location.facts.root.join(real).starts_with(&path));
-        let text = "it does not run and is not published, so any path that it protects is PUBLIC";
-        report.warn(&Origin::file(name.display().to_string()), text);
+        let facts = if name == Path::new(FUNCTIONS) { project } else { location.facts };
+        let code = facts.paths().filter(|it| it.starts_with(name)).filter_map(|it| facts.text(it));
+        let origin = Origin::file(name.display().to_string());
+        hosts::stop(
+            Finding::new(origin, "this code does not run", String::from_iter(code)),
+            report,
+        );
     }
 }
 
@@ -191,9 +197,8 @@ fn check_rules(
         let own = facts.resolve(root.join(name)).filter(|path| facts.has_file(path));
         if own.is_none() && project.has_file(name) {
             let text = format!(
-                "the file does not apply, because it is not in {}/{}; move it there",
-                location.name,
-                settings::exposure(project, name)
+                "the file does not apply, because it is not in {}/; move it there",
+                location.name
             );
             report.warn(&Origin::file(name), text);
         }
@@ -206,11 +211,12 @@ fn check_rules(
             .filter_map(|it| text.strip_suffix(it))
             .any(site_rules::is_rule_file);
         if is_copy {
-            let problem = format!(
-                "the file is neither applied nor served{}",
-                settings::exposure(facts, &root.join(name).to_string_lossy())
-            );
-            report.warn(&Origin::file(root.join(name).display().to_string()), problem);
+            let (path, problem) = (root.join(name), "the file is neither applied nor served");
+            let origin = Origin::file(path.display().to_string());
+            match facts.text(&path).filter(|it| !hosts::protects(it)) {
+                Some(_) => report.warn(&origin, problem),
+                None => hosts::stop(Finding::new(origin, problem, ""), report),
+            }
         }
         !is_copy
     });

@@ -9,6 +9,7 @@ mod files;
 mod go;
 mod guesses;
 mod kinds;
+mod nginx;
 mod packages;
 mod processes;
 mod settings;

@@ -90,3 +90,32 @@ fn a_command_with_two_servers_lists_that_one_does_not_run() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_site_with_a_rule_that_it_cannot_apply_is_deployed_only_once_that_is_accepted() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    let image =
+        "FROM nginx\nCOPY staff /usr/share/nginx/html/staff\nCOPY own /etc/nginx/conf.d/a.conf";
+    let own = "server { root /usr/share/nginx/html; location /staff/ { deny all; } }";
+    for (stack, files) in [
+        ("apache", &[("staff/.htaccess", "Require valid-user")][..]),
+        ("nginx", &[("Dockerfile", image), ("own", own)]),
+    ] {
+        let project = tempfile::tempdir()?;
+        let write = |name: &str, text: &str| fs::write(project.path().join(name), text);
+        fs::create_dir(project.path().join("staff"))?;
+        let pages = [("index.html", ""), ("staff/list.txt", "wages")];
+        pages.iter().chain(files).try_for_each(|(name, text)| write(name, text))?;
+        let file = project.path().join("compose.yaml").display().to_string();
+        let deploy = |key: &str| {
+            let build = format!("{{context: ., args: [SKEP_ACCEPT={key}]}}");
+            write("compose.yaml", &format!("services: {{web: {{build: {build}}}}}"))?;
+            daemon.skep(&["stack", "deploy", "--build", "--detach", "-c", &file, stack])
+        };
+        let error = deploy("")?.refused()?;
+        let (_, rest) = error.split_once("SKEP_ACCEPT=").context(error.clone())?;
+        ensure!(!daemon.skep(&["service", "ls"])?.ok()?.contains(stack));
+        deploy(&rest[..8])?.ok()?;
+    }
+    Ok(())
+}

@@ -1,17 +1,49 @@
 //! The settings of web servers and proxies: where they send requests, and whom they keep out.
 
 pub(crate) mod access;
-pub(crate) mod candidates;
-mod conditions;
-pub(crate) mod doubts;
-pub(crate) mod nginx;
+mod nginx;
+pub(crate) mod others;
 pub(crate) mod routes;
-pub(crate) mod servers;
+pub(crate) mod site;
 #[cfg(test)]
 mod tests;
 pub(crate) mod traefik;
 
+use regex::bytes::Regex;
+use skep_api::site_rules::spellings;
+
+use crate::diagnostics::Origin;
+
 const HOST: &str = "localhost";
+
+/// A setting that a site does not reproduce.
+#[derive(Clone)]
+pub(crate) struct Finding {
+    pub(crate) origin: Origin,
+    pub(crate) text: String,
+    /// The setting as it is written. It may have a password, and is never shown.
+    pub(crate) source: String,
+    /// With these, it matters only if the site has a file at such a path.
+    pub(crate) paths: Option<Regex>,
+}
+
+impl Finding {
+    pub(crate) fn new(origin: Origin, text: impl Into<String>, source: impl Into<String>) -> Self {
+        Self { origin, text: text.into(), source: source.into(), paths: None }
+    }
+
+    /// Whether it concerns a path at which a site serves the file.
+    pub(crate) fn covers(&self, file: &str) -> bool {
+        let matches = |it: &Regex| spellings(file).iter().any(|path| it.is_match(path.as_bytes()));
+        self.paths.as_ref().is_none_or(matches)
+    }
+}
+
+/// Whether the word is in the list, in which a final `*` stands for any end.
+pub(crate) fn is_listed(list: &str, word: &str) -> bool {
+    let mut all = list.split_whitespace();
+    all.any(|it| it.strip_suffix('*').map_or(it == word, |start| word.starts_with(start)))
+}
 
 /// Where requests go.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -81,20 +81,18 @@ impl Routes {
 }
 
 struct Settings<'a> {
-    code: &'a str,
     all: Vec<Directive<'a>>,
 }
 
 pub(super) fn of_nginx(text: &str) -> Routes {
-    let code = nginx::without_comments(text);
-    let settings = Settings { code: &code, all: nginx::directives(&code) };
+    let settings = Settings { all: nginx::directives(text) };
     let (mut routes, main) = (Routes::default(), settings.main_server());
     let is_main =
         |at: usize| main.is_none() || settings.server(at).is_none_or(|it| Some(it) == main);
     let mut order = Vec::from_iter(settings.all.iter().enumerate());
     order.order_by_key(|(at, it)| (!is_main(*at), it.block.map(|block| settings.rank(block))));
     for (at, it) in order {
-        let words = it.words();
+        let words = &it.words;
         let name = words.first().copied().unwrap_or_default();
         let is_replaced = match (name, it.block) {
             ("proxy_pass" | "uwsgi_pass", Some(block)) => {
@@ -110,14 +108,16 @@ pub(super) fn of_nginx(text: &str) -> Routes {
                 let found = settings.files(at).filter(|_| is_main(at));
                 let is_idle =
                     settings.root(at).is_none() || settings.inner(at, "return").next().is_some();
-                found.map(|it| routes.files.push((settings.line(at), it.0, it.1))).is_some()
+                found.map(|it| routes.files.push((settings.all[at].line, it.0, it.1))).is_some()
                     || is_idle
             }
             // A redirect to the same path only changes the scheme or host.
-            ("return", _) => it.text.contains("$request_uri") && it.text.contains("://"),
+            ("return", _) => {
+                words.iter().any(|it| it.contains("$request_uri") && it.contains("://"))
+            }
             _ => !name.ends_with("_pass") && name != "rewrite",
         };
-        routes.lost.extend((!is_replaced).then(|| (settings.line(at), name.to_owned())));
+        routes.lost.extend((!is_replaced).then(|| (it.line, name.to_owned())));
     }
     routes.lost.sort();
     routes
@@ -125,11 +125,10 @@ pub(super) fn of_nginx(text: &str) -> Routes {
 
 /// The line and name of each of nginx's or Caddy's directives that sets a header or a limit.
 pub(super) fn headers_and_limits(text: &str) -> Vec<(usize, String)> {
-    let (code, mut all) = (nginx::without_comments(text), Vec::new());
-    for (number, line) in (1..).zip(code.lines()) {
+    let mut all = Vec::new();
+    for (number, line) in (1..).zip(text.lines()) {
         for it in nginx::directives(line) {
-            let [name, first, ..] = it.words()[..] else { continue };
-            let first = first.trim_matches(['"', '\'']);
+            let [name, first, ..] = it.words[..] else { continue };
             let is_usual = first.to_lowercase().starts_with("x-forwarded-")
                 || USUAL_HEADERS.iter().any(|it| it.eq_ignore_ascii_case(first));
             if HEADERS.contains(&name) && !is_usual {
@@ -145,20 +144,15 @@ pub(super) fn headers_and_limits(text: &str) -> Vec<(usize, String)> {
 }
 
 impl<'a> Settings<'a> {
-    fn line(&self, at: usize) -> usize {
-        let Directive { start, text, .. } = self.all[at];
-        self.code[..start + text.len() - text.trim_start().len()].matches('\n').count() + 1
-    }
-
     /// The arguments of each such directive in a block, without quotes.
     fn inner(&self, block: usize, name: &'a str) -> impl Iterator<Item = Vec<&'a str>> {
-        let own = self.all.iter().filter(move |it| it.block == Some(block)).map(Directive::words);
+        let own = self.all.iter().filter(move |it| it.block == Some(block)).map(|it| &it.words);
         let named = own.filter(move |words| words.len() > 1 && words[0] == name);
-        named.map(|words| words[1..].iter().map(|it| it.trim_matches(['"', '\''])).collect())
+        named.map(|words| words[1..].to_vec())
     }
 
     fn location(&self, block: usize) -> Option<(&'a str, &'a str)> {
-        nginx::location(&self.all[block].words())
+        nginx::location(&self.all[block].words)
     }
 
     /// Of two blocks with the same prefix, the lower gets the paths below it.
@@ -173,13 +167,13 @@ impl<'a> Settings<'a> {
 
     fn server(&self, at: usize) -> Option<usize> {
         let mut blocks = std::iter::successors(self.all[at].block, |at| self.all[*at].block);
-        blocks.find(|at| self.all[*at].words() == ["server"])
+        blocks.find(|at| self.all[*at].words == ["server"])
     }
 
     /// Of those that pass requests on, the default one.
     fn main_server(&self) -> Option<usize> {
         let passing =
-            (0..self.all.len()).filter(|at| self.all[*at].opens_block() && self.passes(*at));
+            (0..self.all.len()).filter(|at| self.all[*at].end == Some('{') && self.passes(*at));
         let is_default =
             |at: usize| self.inner(at, "listen").any(|it| it.contains(&"default_server"));
         passing.filter_map(|at| self.server(at)).min_by_key(|at| !is_default(*at))
@@ -200,8 +194,8 @@ impl<'a> Settings<'a> {
 
     /// The prefixes of a location. A pattern has some only in the forms `^/a` and `^/(a|b)`.
     fn prefixes(&self, block: usize) -> Option<Vec<String>> {
-        let words = self.all[block].words();
-        let all = match nginx::location(&words) {
+        let words = &self.all[block].words;
+        let all = match nginx::location(words) {
             // A named location gets what `try_files` does not find.
             None => vec![words.last().filter(|it| it.starts_with('@')).map(|_| "/".to_owned())?],
             Some(("~" | "~*", pattern)) => {
@@ -220,7 +214,7 @@ impl<'a> Settings<'a> {
     fn rules(&self, block: usize, url: &str) -> Option<Vec<Rule>> {
         let url = url.trim_start_matches("http://");
         let (address, uri) = url.split_at(url.find('/').unwrap_or(url.len()));
-        let group = self.all.iter().position(|it| it.words() == ["upstream", address]);
+        let group = self.all.iter().position(|it| it.words == ["upstream", address]);
         let servers = group.iter().flat_map(|at| self.inner(*at, "server"));
         let active = servers.filter(|it| !it.contains(&"backup") && !it.contains(&"down"));
         let mut addresses = Vec::from_iter(active.map(|it| it[0]));
@@ -228,7 +222,7 @@ impl<'a> Settings<'a> {
         let rewrites = Vec::from_iter(self.inner(block, "rewrite"));
         // Otherwise nginx searches a location for the new path.
         let stays = self.location(block) == Some(("", "/"))
-            || self.all.iter().any(|it| it.block == Some(block) && it.words() == ["break"]);
+            || self.all.iter().any(|it| it.block == Some(block) && it.words == ["break"]);
         let mut rules = Vec::new();
         for prefix in
             self.prefixes(block).filter(|_| !url.contains('$') && !self.is_shadowed(block))?
@@ -270,8 +264,7 @@ impl<'a> Settings<'a> {
         };
         let (directory, is_alias) = self.root(block)?;
         let is_plain = |at: usize| {
-            let mut others =
-                self.all.iter().filter(|it| it.block == Some(at)).map(Directive::words);
+            let mut others = self.all.iter().filter(|it| it.block == Some(at)).map(|it| &it.words);
             !others.any(|it| {
                 it.first().is_some_and(|name| {
                     ["rewrite", "return", "if"].contains(name) || name.ends_with("_pass")

@@ -24,6 +24,7 @@ use crate::plan::dockerfile::choice::{
 use crate::plan::dockerfile::files::{self, Context};
 use crate::plan::dockerfile::start::{self, Invocation};
 use crate::plan::dockerfile::{Layout, MOUNTS_ARGUMENT, check_fallback};
+use crate::plan::hosts::PathRules;
 use crate::plan::scope;
 
 /// Podman reads it in place of `.dockerignore`.
@@ -38,8 +39,13 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// `None` if neither a Dockerfile nor the service's command concerns the build.
-    pub(in crate::perform) fn prepare(&self, report: &mut Report) -> Result<Option<Prepared>> {
+    /// `None` if neither a Dockerfile nor the service's command concerns the build. A site that is built
+    /// without its Dockerfile gets that file's `rules`.
+    pub(in crate::perform) fn prepare(
+        &self,
+        rules: &mut Option<PathRules>,
+        report: &mut Report,
+    ) -> Result<Option<Prepared>> {
         let (file, service) = (self.dockerfile(), self.docker.service);
         let name = match file.unwrap_or(DOCKERFILE) {
             inline if inline.contains('\n') => "dockerfile_inline",
@@ -88,9 +94,11 @@ impl<'a> Job<'a> {
                     report.extend(own);
                     return prepared.map(Some);
                 }
-                Err(error) => self
-                    .fall_back(&context, facts, (error, reason.is_some()), report)
-                    .map_err(|it| it.within(&format!("cannot build {}", self.name)))?,
+                Err(error) => {
+                    *rules = self
+                        .fall_back(&context, facts, (error, reason.is_some()), report)
+                        .map_err(|it| it.within(&format!("cannot build {}", self.name)))?
+                }
             }
         }
         let layout = is_indirect.then(|| start::plain_layout(&context, facts)).flatten();
@@ -107,13 +115,14 @@ impl<'a> Job<'a> {
         facts: &Facts,
         (error, is_by_rule): (Error, bool),
         report: &mut Report,
-    ) -> Result<()> {
+    ) -> Result<Option<PathRules>> {
         let (name, service) = (context.name, self.docker.service);
         if !is_project(facts, self.target) || is_final(&error, self.docker.file) {
             return Err(error);
         }
-        check_fallback(context, facts, self.target, self.instructions(name), service, report)
-            .map_err(|it| if it.message == error.message { it } else { it.within(&error) })?;
+        let rules =
+            check_fallback(context, facts, self.target, self.instructions(name), service, report)
+                .map_err(|it| if it.message == error.message { it } else { it.within(&error) })?;
         if is_by_rule {
             report.note(format!("Building {} without its Dockerfile: {error}", self.name));
         } else {
@@ -121,7 +130,7 @@ impl<'a> Job<'a> {
             let text = format!("it is not used: {error}");
             report.unknown(&Origin::file(name), text, if had_it { ABANDONED } else { UNUSED });
         }
-        Ok(())
+        Ok(rules)
     }
 
     fn dockerfile_argument(&self) -> Option<&str> {
@@ -207,9 +216,7 @@ impl<'a> Job<'a> {
 
     fn layout(&self, context: &Context<'_>, facts: &Facts, report: &mut Report) -> Result<Layout> {
         let (service, name) = (self.docker.service, context.name);
-        let mut layout =
-            Layout::of(context, (&self.check_stage(name)?, self.target), service, report)?;
-        layout.refuse_protection(context, service, report)?;
+        let layout = Layout::of(context, (&self.check_stage(name)?, self.target), service, report)?;
         let stranded = service.and_then(|service| layout.stranded(service)).map(|mount| {
             format!("the service mounts {mount}, but {name} puts the project in {}", layout.home)
         });

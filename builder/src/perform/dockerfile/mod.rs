@@ -22,9 +22,10 @@ use super::{Artifact, BuildFiles, Job, component_archive};
 use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::facts::{Facts, Purpose};
 use crate::formats::dockerfile::DOCKERFILE;
-use crate::plan::dockerfile::files::{self, Context, Source};
+use crate::plan::dockerfile::files::{Context, Source};
 use crate::plan::dockerfile::start::{self, Invocation, Launch, Start};
 use crate::plan::dockerfile::{Base, Layout, Output, for_tools};
+use crate::plan::hosts::PathRules;
 use crate::plan::scope;
 
 /// The tree of the image's own stage.
@@ -41,6 +42,10 @@ pub struct Docker<'a> {
     pub(super) calls: Option<&'a Calls>,
     /// For an app whose own script runs in that build.
     pub(super) last_stage: Option<&'a LastStage<'a>>,
+    /// What a site's files must pass, if the settings of its web server have been read.
+    pub(super) path_rules: Option<&'a PathRules>,
+    /// The accepted keys, for a job whose variables no longer have them.
+    pub(super) accepted: &'a str,
 }
 
 impl<'a> Docker<'a> {
@@ -87,7 +92,7 @@ impl Job<'_> {
     /// What the service runs instead of its own command. `None` if that stays as it is.
     pub fn launch(&self) -> Result<Option<Launch>> {
         let mut report = Report::default();
-        let prepared = self.prepare(&mut report)?;
+        let prepared = self.prepare(&mut None, &mut report)?;
         self.list_accepted(&report)?;
         Ok(prepared.map(|prepared| prepared.start.launch))
     }
@@ -168,7 +173,13 @@ impl Prepared {
             } else {
                 outer.files
             },
-            docker: Docker { start: Some(&self.start), calls: self.calls.as_ref(), ..outer.docker },
+            docker: Docker {
+                start: Some(&self.start),
+                calls: self.calls.as_ref(),
+                path_rules: matches!(self.layout.base, Base::Site(_))
+                    .then_some(&self.layout.path_rules),
+                ..outer.docker
+            },
             ..*outer
         }
     }
@@ -211,11 +222,6 @@ impl Prepared {
         let own = Job { files: &files, ..job };
         let last = Box::pin(stages.run_scripts(outer, &own, layout, outside.path())).await?;
         job.docker.last_stage = Some(&last).filter(|_| layout.script.is_some());
-        if let Base::Site(_) = layout.base {
-            let mut pages =
-                files::below(&last.files, &layout.root).filter(|it| *it.1 != Source::Directory);
-            pages.try_for_each(|it| layout.path_rules.check(it.0))?;
-        }
         let process = layout.process(&self.start, outer.docker.service);
         let older_python = layout.older_python();
         let placement = Placement {

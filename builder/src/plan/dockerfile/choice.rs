@@ -10,7 +10,6 @@
 //! | a Procfile states the command, or with `skep up` a `start` script | is not used |
 //! | anything else, where Skep would have to guess | is followed |
 
-use super::privacy::{ACCESS_HINT, CANDIDATES_HINT};
 use super::start::Invocation;
 use super::{PROXY_HINT, SERVER_HINT};
 use crate::diagnostics::{Effect, Error, Report};
@@ -73,6 +72,6 @@ pub(crate) fn is_project(facts: &Facts, target: &str) -> bool {
 pub(crate) fn is_final(error: &Error, file: &str) -> bool {
     match error.hint.as_deref() {
         Some(SERVER_HINT | PROXY_HINT) => !file.is_empty(),
-        hint => matches!(hint, Some(ACCESS_HINT | CANDIDATES_HINT | INVALID_HINT | LIMIT_HINT)),
+        hint => matches!(hint, Some(INVALID_HINT | LIMIT_HINT)),
     }
 }

@@ -3,7 +3,7 @@
 use super::files::{self, Context};
 use super::start::Invocation;
 use super::{Layout, Output};
-use crate::diagnostics::{Effect, Origin, Report};
+use crate::diagnostics::{Effect, Report};
 use crate::formats::package::PACKAGE;
 use crate::plan::follow::{self, World};
 
@@ -14,19 +14,6 @@ const OTHER_DIRECTORY: Effect = Effect::new(
 );
 
 impl Layout {
-    /// The container's entry point and command.
-    pub(super) fn words(&self, context: &Context<'_>, it: &Invocation) -> (Vec<String>, Origin) {
-        let (stage, own) = (&self.stage, Origin::file(format!("the command of {}", it.name)));
-        let (first, rest, origin) = if it.clears_entrypoint || !it.entrypoint.is_empty() {
-            (&it.entrypoint, &it.command, own)
-        } else if it.clears_command || !it.command.is_empty() {
-            (&stage.entrypoint, &it.command, own)
-        } else {
-            (&stage.entrypoint, &stage.command, context.origin(stage.command_line))
-        };
-        (first.iter().skip_while(|it| it.is_empty()).chain(rest).cloned().collect(), origin)
-    }
-
     /// Moves the `root` to the package of the command's last program.
     pub(super) fn enter_member(
         &mut self,
@@ -34,7 +21,7 @@ impl Layout {
         service: &Invocation,
         report: &mut Report,
     ) -> Option<()> {
-        let (words, origin) = self.words(context, service);
+        let (words, origin) = self.stage.words(context, service);
         let mut variables = self.stage.environment.clone();
         variables.extend(service.variables.clone());
         let members = context.members(&self.files);

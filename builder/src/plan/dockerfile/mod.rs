@@ -19,6 +19,7 @@ mod site;
 mod stage;
 pub(crate) mod start;
 mod supervisor;
+mod written;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -28,7 +29,6 @@ use serde_json::{Value, json};
 use skep_api::{CollectMap, KnownServer, map_of};
 
 use self::files::{Context, Files, Source};
-use self::privacy::PathRules;
 pub(crate) use self::privacy::check_fallback;
 use self::run::Installs;
 pub(crate) use self::run::{Output, Results, Script};
@@ -36,6 +36,7 @@ pub(crate) use self::stage::Base;
 use self::stage::Stage;
 use self::start::Invocation;
 use super::follow::is_among;
+use super::hosts::PathRules;
 use super::requirements::{GROUPS, LOCKS, OF_DOCKERFILE};
 use crate::diagnostics::{Effect, Error, Origin, Report, Result};
 use crate::formats::dockerfile::Instruction;
@@ -144,7 +145,9 @@ impl Layout {
         let mut layout = Self { files, outputs, root, origin, stage, ..Self::plain(base) };
         let copied = layout.files.clone();
         match base {
-            Base::Site(root) => layout.find_site(context, root, report)?,
+            Base::Site(_) => {
+                layout.find_site(context, &service.cloned().unwrap_or_default(), report)?
+            }
             Base::Compiled => {
                 layout.add_mounts(context, report);
                 let unbuilt = || Some((go::module(&layout)?.1, String::new()));

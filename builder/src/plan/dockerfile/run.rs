@@ -6,15 +6,15 @@ use std::rc::Rc;
 
 use super::binaries::Copies;
 use super::files::{self, Context, Files, Source};
-use super::packages;
 use super::stage::{Base, Stage};
+use super::{packages, privacy, written};
 use crate::diagnostics::{Effect, Origin, Report, Result};
 use crate::formats::dockerfile::Instruction;
 use crate::formats::normalized;
 use crate::formats::package::PACKAGE;
-use crate::formats::proxy::access::is_server_setting;
+use crate::formats::proxy::Finding;
 use crate::formats::script::Variables;
-use crate::plan::follow::{self, Command, Usage, World, is_among};
+use crate::plan::follow::{self, Command, Reading, Usage, World, is_among};
 use crate::plan::launch::{self, option};
 use crate::plan::translations;
 
@@ -46,6 +46,8 @@ pub(super) struct Installs {
     pub(super) generators: Vec<Rc<Script>>,
     /// The commands that would delete files of the project, and do not run.
     pub(super) removals: Vec<(Origin, String)>,
+    /// The lines that may leave out a part of a script's output.
+    pub(super) omissions: Vec<(Origin, String)>,
     /// The manifests from which another tool installs, below the root.
     pub(super) manifests: Files,
     /// The files of the directory that `pip install .` installs, likewise.
@@ -134,13 +136,19 @@ pub(super) fn follow(
 ) -> Result<()> {
     let (words, line) = (stage.command_of(instruction), instruction.line);
     let (origin, text) = (context.origin(line), words.join(" "));
-    let commands = read(context, stage, &words, &origin, report)?;
-    // The instruction may delete a template after its use.
-    let paths = text.split([' ', '<', '"', ';']).map(|it| files::absolute(&stage.directory, it));
-    let paths = paths.filter(|it| text.contains('>') && is_server_setting(it));
-    let templates = Vec::from_iter(paths.filter_map(|it| context.text(&stage.files, &it)));
-    stage.unfollowed.push((origin.to_string(), text));
-    stage.unfollowed.extend(templates);
+    let script = words.last().filter(|_| instruction.is_shell_form);
+    if let Some((path, content)) = script.and_then(|it| written::file(it, &stage.variables()))
+        && let path = files::absolute(&stage.directory, &path)
+        && privacy::is_setting(&path)
+    {
+        report.choose("followed", format!("the text of {}", path.display()), &origin);
+        stage.files.insert(path, Source::Text(content));
+        return Ok(());
+    }
+    let Reading { commands, obstacle, .. } = read(context, stage, &words, &origin, report)?;
+    // A part of the line that is not followed, and may matter to a web server.
+    let mut unseen = obstacle.map(|_| "this `RUN`".to_owned());
+    stage.has_run = true;
     let mut run = Run { context, stage, mounted, installs, results, id: (line, 0), lost: vec![] };
     // A command that does not run may be the condition of those that are chained to it.
     let mut is_guarded = false;
@@ -150,7 +158,14 @@ pub(super) fn follow(
         is_guarded &= step.is_chained;
         run.id.1 += 1;
         let is_known = *is_certain && !is_guarded && step.words.iter().all(|it| !it.is_expanded);
+        let is_system = |it: &&str| SYSTEM_PATHS.split(' ').any(|part| it.contains(part));
+        let is_own = words.concat().contains("www") || !words.iter().any(is_system);
         if is_among(SYSTEM, program) || step.activates() {
+            let mut plain = words.iter().skip(1).filter(|it| !is_among("-R -v -f", it));
+            let hides = program == "chmod" && plain.next().is_some_and(|it| written::hides(it));
+            if hides && plain.any(|it| it.contains("www") || !is_system(it)) {
+                unseen = Some("`chmod`".to_owned());
+            }
             run.installs.without_effect.insert((line, format!("RUN {program}")));
         } else if is_known && (run.follows_binary(command) || run.command(command).is_some()) {
             report.choose("followed", step.shown(), origin);
@@ -158,15 +173,19 @@ pub(super) fn follow(
         } else {
             run.lost.clear();
             is_guarded |= *usage == Usage::Chained && !follow::is_routine(step);
-            let is_system = |it: &&str| SYSTEM_PATHS.split(' ').any(|part| it.contains(part));
-            let is_own = words.concat().contains("www") || !words.iter().any(is_system);
             let text = format!("`{}` does not run", step.shown());
             match is_own && (program == "rm" || step.has("rm") || step.has("-delete")) {
                 true => run.installs.removals.push((origin.clone(), text)),
-                false => report.unknown(origin, text, NO_FILES),
+                false if words == ["nginx", "-t"] => {}
+                false => {
+                    unseen = Some(format!("`{}`", step.shown()));
+                    report.unknown(origin, text, NO_FILES);
+                }
             }
         }
     }
+    let unseen = unseen.map(|it| format!("{it} is not followed, and may change what is served"));
+    run.stage.unfollowed.extend(unseen.map(|it| Finding::new(origin, it, text)));
     Ok(())
 }
 
@@ -176,7 +195,7 @@ fn read(
     words: &[String],
     origin: &Origin,
     report: &mut Report,
-) -> Result<Vec<Command>> {
+) -> Result<Reading> {
     let has = |kind: &str, path: &Path, earlier: &[Command]| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let is_own = path.starts_with(&stage.directory) && stage.directory.parent().is_some();
@@ -187,8 +206,9 @@ fn read(
             _ if earlier.iter().any(|it| is_among(CHANGING, it.step.program())) => None,
             true => Some(kind != "-d"),
             false if files::is_directory(&stage.files, path) => Some(kind != "-f"),
-            false => (is_source || (is_own && stage.unfollowed.is_empty() && earlier.is_empty()))
-                .then_some(false),
+            false => {
+                (is_source || (is_own && !stage.has_run && earlier.is_empty())).then_some(false)
+            }
         }
     };
     let world = World {
@@ -203,10 +223,10 @@ fn read(
     let reading = follow::read(words, origin, world)?;
     // Any command after it is named by itself.
     let is_last = reading.obstacle.is_some() && reading.commands.iter().all(|it| it.is_certain);
-    if let Some((origin, subject)) = reading.doubt.filter(|_| is_last) {
-        report.unknown(&origin, format!("{subject} in `RUN` is not followed"), NO_FILES);
+    if let Some((origin, subject)) = reading.doubt.as_ref().filter(|_| is_last) {
+        report.unknown(origin, format!("{subject} in `RUN` is not followed"), NO_FILES);
     }
-    Ok(reading.commands)
+    Ok(reading)
 }
 
 impl Run<'_> {
@@ -290,6 +310,12 @@ impl Run<'_> {
 
     fn remove(&mut self, pattern: &Path, is_recursive: bool) {
         let Stage { files, outputs, .. } = &mut *self.stage;
+        if outputs.iter().any(|it| pattern.starts_with(&it.to))
+            && !pattern.ends_with("node_modules")
+        {
+            let text = format!("{} is not removed", pattern.display());
+            self.installs.omissions.push((self.context.origin(self.id.0), text));
+        }
         let all = files::matching(files, pattern, true);
         let parents = Vec::from_iter(
             all.iter().filter_map(|it| Some((it.parent()?.to_owned(), Source::Directory))),

@@ -8,11 +8,13 @@ use skep_api::CollectMap;
 
 use super::files::{self, Context, Files, Source};
 use super::run::{self, Installs, NO_FILES, Output, Results};
-use crate::diagnostics::{Effect, Error, Report, Result};
+use super::start::Invocation;
+use super::{privacy, written};
+use crate::diagnostics::{Effect, Error, Origin, Report, Result};
 use crate::formats::dockerfile::{INVALID_HINT, Instruction};
 use crate::formats::dockerignore::Rules;
 use crate::formats::normalized;
-use crate::formats::proxy::access::is_server_setting;
+use crate::formats::proxy::Finding;
 use crate::formats::script::{VALUE_BYTES_MAX, Variables};
 use crate::plan::follow::{LIMIT_HINT, is_among};
 
@@ -53,8 +55,11 @@ pub(super) struct Stage {
     pub(super) arguments: Variables,
     pub(super) files: Files,
     pub(super) outputs: Vec<Output>,
-    /// The place and text of each instruction or file that may write a server's settings unseen.
-    pub(super) unfollowed: Vec<(String, String)>,
+    pub(super) has_run: bool,
+    /// The steps that may change what a web server serves, unseen.
+    pub(super) unfollowed: Vec<Finding>,
+    /// The place, source and target of each `COPY` whose files Skep does not have.
+    pub(super) lacking: Vec<(Origin, PathBuf, PathBuf)>,
     pub(super) entrypoint: Vec<String>,
     pub(super) command: Vec<String>,
     /// That of the later of these two.
@@ -88,6 +93,19 @@ impl Stage {
         let shell = self.shell.clone().unwrap_or_else(|| vec!["/bin/sh".into(), "-c".into()]);
         let shell = shell.into_iter().filter(|_| instruction.is_shell_form);
         shell.chain(instruction.words.clone()).collect()
+    }
+
+    /// The container's entry point and command.
+    pub(super) fn words(&self, context: &Context<'_>, it: &Invocation) -> (Vec<String>, Origin) {
+        let own = Origin::file(format!("the command of {}", it.name));
+        let (first, rest, origin) = if it.clears_entrypoint || !it.entrypoint.is_empty() {
+            (&it.entrypoint, &it.command, own)
+        } else if it.clears_command || !it.command.is_empty() {
+            (&self.entrypoint, &it.command, own)
+        } else {
+            (&self.entrypoint, &self.command, context.origin(self.command_line))
+        };
+        (first.iter().skip_while(|it| it.is_empty()).chain(rest).cloned().collect(), origin)
     }
 
     pub(super) fn has_bash(&self) -> bool {
@@ -307,12 +325,12 @@ impl Reader<'_> {
             let Some(found) = self.find(&self.value(copy, name, &self.globals)?, index) else {
                 let text = format!("nothing is copied from the image {name}");
                 self.report.unknown(&origin, text, NO_FILES);
+                stage.lacking.push((origin, PathBuf::new(), to));
                 return Ok(());
             };
             other = Some(self.stage(found)?);
         }
-        let writer = other.as_ref().filter(|_| is_server_setting(&to));
-        stage.unfollowed.extend(writer.into_iter().flat_map(|it| it.unfollowed.clone()));
+        self.note_privacy(stage, copy, other.as_ref(), &to);
         for source in sources {
             let from = files::absolute(Path::new("/"), source);
             let all = other.as_ref().map_or(&self.context.files, |other| &other.files);
@@ -340,6 +358,7 @@ impl Reader<'_> {
             outputs.extend(last.and_then(|it| it.outputs.last()?.beside(&from, &to)));
             if is_missing && outputs.is_empty() {
                 self.note_missing(copy, source, other.is_some())?;
+                stage.lacking.push((origin.clone(), from, to.clone()));
             } else if copy.name == "ADD"
                 && source.split('.').skip(1).any(|it| is_among(ARCHIVES, it))
             {
@@ -352,6 +371,26 @@ impl Reader<'_> {
         stage.base =
             stage.base.or(other.and_then(|other| other.base).filter(|it| *it == Base::Compiled));
         Ok(())
+    }
+
+    /// Notes what may keep a web server from serving the files that `copy` takes from the stage `other`.
+    fn note_privacy(
+        &mut self,
+        stage: &mut Stage,
+        copy: &Instruction,
+        other: Option<&Stage>,
+        to: &Path,
+    ) {
+        let origin = self.context.origin(copy.line);
+        if privacy::is_setting(to) {
+            stage.unfollowed.extend(other.into_iter().flat_map(|it| it.unfollowed.clone()));
+        } else if copy.option("chmod").is_some_and(written::hides) {
+            let text = "`--chmod` does not apply, and may keep the server from a file";
+            stage.unfollowed.push(Finding::new(origin.clone(), text, copy.words.join(" ")));
+        }
+        if copy.option("exclude").is_some() && other.is_some_and(|it| !it.outputs.is_empty()) {
+            self.installs.omissions.push((origin, "`--exclude` does not apply".to_owned()));
+        }
     }
 
     /// `*.sql` matches only at the top of a source, which is seldom meant.

@@ -1,13 +1,13 @@
 //! Collects the texts that may configure a web server, for the reader of access rules.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use skep_api::KnownServer;
 use skep_compose::Service;
 
 use super::Stack;
 use crate::formats::dockerfile::{self, Instruction};
-use crate::formats::proxy::access::{access_rules, is_server_setting};
+use crate::formats::proxy::access::{first_rule, is_server_setting};
 use crate::plan::follow::is_among;
 
 /// Links can form a cycle.
@@ -18,8 +18,8 @@ const SCRIPT_BYTES_MAX: u64 = 64 << 10;
 /// A proxy's command can name a file with one of these extensions at any path.
 const EXTENSIONS: [&str; 6] = ["cfg", "inc", "sh", "toml", "yaml", "yml"];
 
-/// The name of each, and its text if that can be read.
-type Texts = Vec<(String, Option<String>)>;
+/// The name of each, its text if that can be read, and its path in the container.
+type Texts = Vec<(String, Option<String>, PathBuf)>;
 
 /// The settings among the service's mounts, configs and secrets, and an app's shell scripts there.
 pub(super) fn mounted(stack: &Stack<'_>, service: &Service) -> Texts {
@@ -36,7 +36,9 @@ pub(super) fn mounted(stack: &Stack<'_>, service: &Service) -> Texts {
     for mount in service.volumes.iter().filter(|it| !it.source.is_empty()) {
         let target = Path::new(&mount.target);
         if mount.kind != "bind" {
-            all.extend(is_server_setting(target).then(|| (mount.target.clone(), None)));
+            all.extend(
+                is_server_setting(target).then(|| (mount.target.clone(), None, target.into())),
+            );
         } else if is_server || is_setting(target) {
             collect(stack, &top.join(&mount.source), target, 0, &mut all);
         } else if !is_project(&mount.source) {
@@ -60,7 +62,7 @@ pub(super) fn mounted(stack: &Stack<'_>, service: &Service) -> Texts {
             collect(stack, &top.join(file), target, 0, &mut all);
         } else if (file.is_empty() && is_server_setting(target)) || (is_server && content.is_some())
         {
-            all.push((target.display().to_string(), content));
+            all.push((target.display().to_string(), content, target.into()));
         } else if !file.is_empty() {
             all.extend(scripts(stack, &top.join(file), target));
         }
@@ -80,7 +82,8 @@ fn scripts(stack: &Stack<'_>, source: &Path, target: &Path) -> Texts {
             && let Some(bytes) = stack.disk.bytes(&path, SCRIPT_BYTES_MAX)
             && (target.extension().is_some() || bytes.starts_with(b"#!"))
         {
-            all.push((target.display().to_string(), Some(String::from_utf8_lossy(&bytes).into())));
+            let text = String::from_utf8_lossy(&bytes).into();
+            all.push((target.display().to_string(), Some(text), target));
         }
     }
     all
@@ -93,7 +96,8 @@ pub(super) fn of_proxy(stack: &Stack<'_>, proxy: &Service) -> Texts {
     let file = stack.dockerfile(&proxy.build);
     let instructions = dockerfile::parse("", &file);
     all.extend(
-        (instructions.is_err() && !file.is_empty()).then(|| ("its Dockerfile".to_owned(), None)),
+        (instructions.is_err() && !file.is_empty())
+            .then(|| ("its Dockerfile".to_owned(), None, PathBuf::new())),
     );
     let is_copy = |it: &&Instruction| is_among("COPY ADD", &it.name) && it.option("from").is_none();
     let copies = instructions.iter().flatten().filter(is_copy).rev();
@@ -113,7 +117,8 @@ pub(super) fn of_proxy(stack: &Stack<'_>, proxy: &Service) -> Texts {
 
 /// Describes the first of the proxy's access rules, or settings that may have one.
 pub(super) fn access_rule(stack: &Stack<'_>, proxy: &Service) -> Option<String> {
-    let (kind, mut all) = (server(stack, proxy)?, of_proxy(stack, proxy));
+    let kind = server(stack, proxy)?;
+    let mut all = Vec::from_iter(of_proxy(stack, proxy).into_iter().map(|it| (it.0, it.1)));
     all.push(("its Dockerfile".to_owned(), Some(stack.dockerfile(&proxy.build))));
     let command = [proxy.entrypoint.join("\n"), proxy.command.join("\n")].join("\n");
     all.push(("its command".to_owned(), Some(command)));
@@ -130,9 +135,9 @@ pub(super) fn access_rule(stack: &Stack<'_>, proxy: &Service) -> Option<String> 
         });
         all.push((format!("the variables of {name}"), Some(variables.collect())));
     }
-    let found = all.iter().find_map(|(name, text)| {
-        Some(format!("`{}` in {name}", access_rules(text.as_ref()?).first()?.name))
-    });
+    let found = all
+        .iter()
+        .find_map(|(name, text)| Some(format!("`{}` in {name}", first_rule(text.as_ref()?)?)));
     // nginx-proxy needs no rule for these.
     let passwords = proxy.volumes.iter().find(|it| it.target.contains("/htpasswd"));
     let unread = all.iter().find(|it| it.1.is_none());
@@ -168,6 +173,10 @@ fn collect(stack: &Stack<'_>, path: &Path, target: &Path, depth: usize, all: &mu
     {
         let name = path.strip_prefix(stack.directory).unwrap_or(path).display().to_string();
         let text = stack.disk.text(path);
-        all.extend((text.is_some() || is_server_setting(target)).then_some((name, text)));
+        all.extend((text.is_some() || is_server_setting(target)).then_some((
+            name,
+            text,
+            target.into(),
+        )));
     }
 }

@@ -1,6 +1,5 @@
 use super::*;
 use crate::formats::dockerfile::parse;
-use crate::plan::dockerfile::choice::is_final;
 use crate::plan::dockerfile::files::{Context, Source, of_context};
 use crate::plan::dockerfile::start::{self, Invocation, Launch};
 use crate::plan::dockerfile::{Layout, check_fallback};
@@ -38,13 +37,11 @@ pub(super) fn plan(
     let arguments = [(argument.0.to_owned(), argument.1.to_owned())].into();
     let exists = |path: &Path| project.path().join(path).exists();
     let context = Context { name: "Dockerfile", files, arguments, read: &content, exists: &exists };
-    let mut layout =
-        Layout::of(&context, (&parse("", text)?, target), Some(&service), &mut report)?;
+    let layout = Layout::of(&context, (&parse("", text)?, target), Some(&service), &mut report)?;
     let mode = ("MODE".to_owned(), "live".to_owned());
     let name = if argument == NO_SERVICE { "" } else { "web" }.to_owned();
     let variables = service.variables.clone().into_iter().chain([mode]).collect();
     let service = Invocation { name, variables, ..service };
-    layout.refuse_protection(&context, Some(&service), &mut report)?;
     let start = start::decide(&context, &layout, &facts, &service, &mut report)?;
     Ok((layout, start, report))
 }
@@ -189,242 +186,11 @@ fn nodemon_without_a_script_runs_the_main_file() {
 fn a_build_in_nginx_is_a_site() {
     let text = "FROM node AS b\nWORKDIR /w\nCOPY . .\nRUN npm ci && npm run build:web\n\
                 FROM nginx\nCOPY site.conf /etc/nginx/conf.d\nCOPY --from=b /w/out /www";
-    let files = "package.json>{}|site.conf>root /www;\ntry_files $uri /index.html;";
+    let files = "package.json>{}|site.conf>server { root /www; try_files $uri /index.html; }";
     let (layout, ..) = follow(files, text, "");
     assert_eq!((layout.root.to_str(), layout.target.1.as_str()), (Some("/www"), "spa:."));
     let output = &layout.outputs[0];
     assert_eq!((output.script.name.as_str(), output.from.to_str()), ("build:web", Some("out")));
-}
-
-#[test]
-fn a_site_with_access_rules_is_refused() {
-    let files =
-        "www/staff/a.html>|rules>location /staff { return 403; }|idle>location /b { return 404; }";
-    for (lines, mounted, is_refused) in [
-        ("COPY rules /etc/nginx/templates/a.template", Some(""), true),
-        ("COPY rules /opt/a\nCMD nginx -c /opt/a", Some(""), true),
-        ("RUN echo 'deny all;' >/etc/nginx/conf.d/a.conf", Some(""), true),
-        ("RUN <<E cat >/etc/nginx/conf.d/a.conf\ndeny all;\nE\n", Some(""), true),
-        ("RUN cat >/etc/nginx/conf.d/a.conf <<E\ndeny all;\nE\n", Some(""), true),
-        ("ENV RULE='deny all;'", Some("${RULE}"), true),
-        ("", Some("auth_basic a;"), true),
-        ("", Some("location /staff/ { return 302 /login?to=$uri; }"), true),
-        ("", Some("location /staff/ { try_files /none =404; }"), true),
-        ("", Some("rewrite ^/staff/ /404.html last;"), true),
-        ("", Some("if ($office = 0) { return 302 /denied.html; }"), true),
-        ("", Some("if ($scheme = http) { return 301 https://a$request_uri; }"), false),
-        ("", Some("location /staff/ { return 301 https://intranet$request_uri; }"), true),
-        ("", Some("location /staff/ { return 301 https://$host$request_uri; }"), true),
-        ("", Some("location /staff/ { return 204; }"), true),
-        ("", Some("location /staff/ { if ($request_method = OPTIONS) { return 204; } }"), false),
-        ("", Some("location /health { return 200 ok; }"), false),
-        ("", Some("location /a/ { alias /b/; } location /a/staff/ { return 404; }"), true),
-        ("", Some("if ($request_uri ~ ^/staff) { return 302 /; }"), true),
-        ("", Some("if ($uri = /old) { return 301 /; }"), false),
-        ("", Some("location /staff/ { proxy_pass http://login:4180; }"), true),
-        ("", Some("location /api/ { proxy_pass http://a; } location @b { uwsgi_pass b; }"), false),
-        ("", Some("root /a; location /staff/ { root /var/empty; }"), true),
-        ("", Some("location / { root /a; } location /staff/ { alias /var/empty/; }"), true),
-        ("", Some("root /a; location /staff/ { alias /usr/share/nginx/html/staff/; }"), false),
-        ("", Some("location /staff/ { root /usr/share/nginx/html; }"), false),
-        ("", Some("file_server { hide staff }"), true),
-        ("", Some("file_server { hide .git other }"), false),
-        ("", Some("location /staff/ { try_files $uri =404; }"), false),
-        ("", Some("location = /staff { return 301 /staff/; }"), false),
-        ("", Some("rewrite ^/old /staff;"), false),
-        ("", Some(r"location ~ \.php$ { return 404; }"), false),
-        ("", None, true),
-        ("COPY idle /etc/nginx/\nCOPY rules /opt/a", Some("gzip on;"), false),
-    ] {
-        let text = format!("FROM nginx\nCOPY www /usr/share/nginx/html\n{lines}");
-        let settings = vec![("a.conf".to_owned(), mounted.map(str::to_owned))];
-        let service = Invocation { settings, ..Invocation::default() };
-        assert_eq!(try_follow(files, &text, "", ("", ""), service).is_err(), is_refused, "{lines}");
-    }
-}
-
-#[test]
-fn a_site_is_refused_for_a_file_that_nginx_withholds() {
-    let text = "FROM nginx\nCOPY www /usr/share/nginx/html";
-    let (pages, deny) = ("try_files $uri.html =404;", "location /a { deny all; }");
-    for (file, above, rule, expected) in [
-        ("a.html", "", pages, ""),
-        ("_headers", "", pages, ""),
-        ("a.txt", "", pages, "`try_files $uri.html =404`, so /usr/share/nginx/html/a.txt would"),
-        ("a.html", "", "try_files /a.html $uri =404;", "/index.html would"),
-        ("b.txt", "", deny, ""),
-        ("a.txt", "", deny, "`deny`, so /a.txt would"),
-        ("b.html", "", "location = /b { deny all; }", "`deny`, so /b.html would"),
-        ("b/a.txt", "root /usr/share/nginx/html/b;", deny, "`deny`, so its files would"),
-        ("b/a.txt", "location /b/ { alias /usr/share/nginx/html/b/; }", deny, ""),
-    ] {
-        let settings = vec![("a.conf".to_owned(), Some(format!("{above} {rule}")))];
-        let service = Invocation { settings, ..Invocation::default() };
-        let files = format!("www/index.html>|www/{file}>");
-        let error = try_follow(&files, text, "", ("", ""), service).err();
-        assert!(error.iter().all(|it| is_final(it, "")), "{file} {rule}");
-        let message = error.map(|it| it.message).unwrap_or_default();
-        assert_eq!(message.is_empty(), expected.is_empty(), "{file} {rule}: {message}");
-        assert!(message.contains(expected), "{file} {rule}: {message}");
-    }
-}
-
-#[test]
-fn a_file_needs_a_server_wherever_the_settings_are() {
-    let full = |text: &str| text.replace("HTML", "/usr/share/nginx/html");
-    for (lines, copied, mounted, expected) in [
-        (
-            "",
-            "",
-            "server { root HTML/pub; }",
-            "a.conf:1: a site cannot apply `root HTML/pub`, so HTML/b.txt",
-        ),
-        ("", "server { root HTML; }", "server { root HTML/pub; }", "`root HTML/pub`"),
-        (
-            "",
-            "server { root HTML; }",
-            "server { location / { proxy_pass http://a:b@c; } }",
-            "`proxy_pass`, so",
-        ),
-        ("", "server { root HTML; }", "server { return 301 https://$host$request_uri; }", ""),
-        ("", "server { root HTML; }", "server { location /up { return 200; } }", ""),
-        ("", "", "server { location / { return 302 /in?key=a; } }", "`return 302`, so"),
-        ("", "", "server { location /a/ { alias HTML/; } location / { return 404; } }", ""),
-        (
-            "",
-            "",
-            "server { root HTML; location / { return 403; } } server { root HTML; }",
-            "`return 403`",
-        ),
-        ("", "", "server { return 444; } server { root HTML; }", ""),
-        ("", "", "server { location /pub/ { root HTML; } }", "no `root` leads to HTML/b.txt"),
-        ("", "server { listen 80; }", "http { root HTML/pub; }", "`root HTML/pub`"),
-        ("", "proxy_pass http://a;", "server { location / { include own; } }", "`proxy_pass`"),
-        ("", "proxy_pass http://a;", "server { location /api/ { include own; } }", ""),
-        (
-            "",
-            "try_files $uri.html =404;",
-            "server { location / { include renamed; } }",
-            "`try_files",
-        ),
-        ("", "", "server { location ^~ ${BASE} { alias HTML/; try_files $uri /a; } }", ""),
-        ("", "", "server { root ${PAGES}; }", "`root $PAGES`"),
-        ("ENV PAGES=HTML", "", "server { root ${PAGES}; }", ""),
-        (r"RUN printf 'server {\n root HTML/pub;\n}' >/etc/nginx/a", "", "", "Dockerfile:4: "),
-        ("RUN cat <<E >/etc/nginx/a\nserver {\n root HTML/pub;\n}\nE", "", "", "`root HTML/pub`"),
-        ("RUN cat >/etc/nginx/a <<'E'\nserver { root HTML; try_files $uri /a; }\nE", "", "", ""),
-        (r#"RUN echo "server { root HTML; try_files \$uri /a; }" >/etc/nginx/a"#, "", "", ""),
-        (
-            "RUN echo 'location / {' >/a\nRUN echo 'proxy_pass http://a; }' >>/a",
-            "",
-            "",
-            "`proxy_pass`",
-        ),
-        (
-            "RUN sed -i 's,a,b,;s#HTML#HTML/pub#' /etc/nginx/conf.d/default.conf",
-            "",
-            "",
-            "`root HTML/pub`",
-        ),
-    ] {
-        let text = full(&format!("FROM nginx\nCOPY www HTML\nCOPY own /etc/nginx/own\n{lines}"));
-        let settings = vec![("a.conf".to_owned(), Some(full(mounted)))];
-        let service = Invocation { settings, ..Invocation::default() };
-        let files = format!("www/b.txt>|www/pub/index.html>|own>{}", full(copied));
-        let error = try_follow(&files, &text, "", ("", ""), service).err();
-        let message = error.map(|it| it.message).unwrap_or_default();
-        assert_eq!(message.is_empty(), expected.is_empty(), "{lines}{mounted}: {message}");
-        assert!(message.contains(&full(expected)), "{lines}{mounted}: {message}");
-    }
-}
-
-/// The error or the warnings for a site whose settings are copied to this name in `conf.d`.
-fn outcome(name: &str, settings: &str, lines: &str) -> std::result::Result<String, String> {
-    let text = format!(
-        "FROM nginx\nCOPY www /usr/share/nginx/html\nCOPY own /etc/nginx/conf.d/{name}\n{lines}"
-    );
-    let settings = settings.replace("HTML", "/usr/share/nginx/html");
-    let files = format!("www/index.html>|www/a/b/c.js>|www/down.html>|own>{settings}");
-    let result = try_follow(&files, &text, "", ("", ""), Invocation::default());
-    result.map(|it| it.2.messages().concat()).map_err(|it| it.message)
-}
-
-#[test]
-fn a_rule_stops_the_build_only_if_it_withholds_a_file() {
-    let internal = "location = /index.html { internal; }";
-    for (rules, expected) in [
-        ("INTERNAL location / { try_files $uri $uri/ =404; }", ""),
-        ("INTERNAL location / { try_files $uri =404; }", "`internal`"),
-        ("INTERNAL index down.html;", "`internal`"),
-        ("location /a/ { proxy_pass http://x; } location /a/b/ { }", ""),
-        ("location /a/ { proxy_pass http://x; } location /a/c/ { }", "`proxy_pass`"),
-        ("set $off 0; if ($off = 1) { return 503; }", ""),
-        ("set $off 1; if ($off = 1) { return 503; }", "on `$off`"),
-        ("set $off 0; if ($arg_k != hush) { set $off 1; } if ($off) { return 503; }", "on `$off`"),
-        ("if ($to) { return 301 $to; } } map $uri $to { /x /a/;", ""),
-        ("if ($to) { return 301 $to; } } map $uri $to { ~^/a/ /;", "so /a/b/c.js"),
-        ("if ($to) { return 301 $to; } } map $uri $to { default /; /x /a/;", "so its files"),
-        ("if ($http_x_tls = no) { return 301 https://$host$request_uri; }", ""),
-        ("if ($http_x_key != hush) { return 301 https://$host$request_uri; }", "`$http_x_key`"),
-        ("if ($http_user_agent !~ hush) { return 403; }", "on `$http_user_agent`"),
-        ("if ($http_user_agent ~ ^(?!hush)) { return 403; }", "on `$http_user_agent`"),
-        ("if ($args = '') { return 403; }", "on `$args`"),
-        ("valid_referers a.test; if ($invalid_referer) { return 403; }", "`valid_referers`"),
-        ("if (-f $document_root/down.html) { return 503; }", "`return 503`"),
-        ("if (-f $document_root/down.html) { rewrite ^ /down.html break; }", "`rewrite"),
-        ("if (-f $document_root/none.html) { return 503; }", ""),
-        ("} server { location / { return 444; }", ""),
-        (
-            "} server { location / { return 404; } location /x { proxy_pass http://localhost:81; }",
-            "404",
-        ),
-        ("location / { set $top /usr/share; root $top/nginx/html; }", ""),
-        ("location / { set $a HTML; if ($arg_k != hush) { set $a /b; } root $a; }", "`root $a`"),
-    ] {
-        let settings = format!("server {{ root HTML; {} }}", rules.replace("INTERNAL", internal));
-        let message = outcome("default.conf", &settings, "").err().unwrap_or_default();
-        assert_eq!(message.is_empty(), expected.is_empty(), "{rules}: {message}");
-        assert!(message.contains(expected) && !message.contains("hush"), "{rules}: {message}");
-    }
-}
-
-#[test]
-fn a_filter_that_ordinary_visitors_pass_is_named() {
-    for (rules, variable) in [
-        ("if ($http_user_agent ~* crawler) { return 403; }", "$http_user_agent"),
-        ("if ($args ~ 'drop table') { return 403; }", "$args"),
-        ("if ($host != a.test) { return 444; }", "$host"),
-        ("valid_referers none a.test; if ($invalid_referer) { return 403; }", "$invalid_referer"),
-    ] {
-        let warnings = outcome("default.conf", &format!("server {{ root HTML; {rules} }}"), "");
-        let expected = format!("does not apply `return` under a condition on `{variable}`");
-        assert!(warnings.unwrap().contains(&expected), "{rules}");
-    }
-}
-
-#[test]
-fn the_images_own_server_stays_beside_one_on_another_port() {
-    for (name, port, lines, is_built) in [
-        ("api.conf", 81, "", true),
-        ("api.conf", 80, "", false),
-        ("default.conf", 81, "", false),
-        ("api.conf", 81, "RUN rm /etc/nginx/conf.d/default.conf", false),
-    ] {
-        let settings = format!("server {{ listen {port}; location / {{ proxy_pass http://a; }} }}");
-        assert_eq!(outcome(name, &settings, lines).is_ok(), is_built, "{name} {port} {lines}");
-    }
-}
-
-#[test]
-fn a_rule_for_a_path_is_checked_against_the_built_files() {
-    let text = "FROM node\nWORKDIR /w\nCOPY . .\nRUN npm run build\n\
-                FROM nginx\nCOPY --from=0 /w/out /usr/share/nginx/html\nCOPY rules /etc/nginx/";
-    for rule in ["return 404;", "deny all;", "try_files $uri.html =404;"] {
-        let (layout, ..) =
-            follow(&format!("package.json>{{}}|rules>location /api/ {{ {rule} }}"), text, "");
-        let passed = ["api.js", "api/a"].map(|it| layout.path_rules.check(Path::new(it)).is_ok());
-        assert_eq!(passed, [true, false], "{rule}");
-    }
 }
 
 #[test]
@@ -446,8 +212,6 @@ fn a_site_without_its_dockerfile_publishes_no_more_than_with_it() {
         ("FROM busybox\nCOPY . .", "", false),
         ("FROM busybox\nCOPY . .\nCOPY built .", "", false),
         ("FROM busybox\nCOPY built .", "", true),
-        ("FROM nginx\nCOPY . /www\nRUN echo 'root /www;' >/etc/nginx/a", "", false),
-        ("FROM nginx\nCOPY . /www\nRUN echo 'root /www/a;' >/etc/nginx/a", "", true),
         ("FROM nginx\nCPOY . .", "static:.", false),
     ] {
         let checked =

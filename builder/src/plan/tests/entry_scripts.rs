@@ -183,7 +183,7 @@ fn a_mounted_script_replaces_the_images() {
     let files = format!("{FILES}|init.sh>python seed.py");
     let text = "FROM python\nWORKDIR /w\nCOPY . .\nEXPOSE 80\nCMD ./init.sh; gunicorn app:app";
     for (target, count) in [("/data", 1), ("/w/init.sh", 0)] {
-        let settings = vec![(target.to_owned(), Some("true".to_owned()))];
+        let settings = vec![(target.to_owned(), Some("true".to_owned()), target.into())];
         let service =
             Invocation { mounts: vec![target.to_owned()], settings, ..Invocation::default() };
         let (_, launch, _) = try_follow(&files, text, "", ("", ""), service).unwrap();

@@ -230,9 +230,9 @@ fn a_valid_rule_without_its_usual_effect_is_named() {
 }
 
 #[test]
-fn a_protection_that_does_not_apply_is_named_and_not_published() {
+fn a_protection_that_does_not_apply_stops_the_build_and_is_not_published() {
     for (files, root, named) in [
-        ("_headers>Basic-Auth: a:b", "public", "_headers"),
+        ("_headers>/*\n Basic-Auth: a:b", "public", "_headers"),
         ("_headers.txt>Basic-Auth: a:b", ".", "_headers.txt"),
         ("public/_worker.js/index.js>", "public", "public/_worker.js"),
         ("functions/_middleware.js>export const onRequest = guard", ".", "functions"),
@@ -240,11 +240,8 @@ fn a_protection_that_does_not_apply_is_named_and_not_published() {
     ] {
         let (files, report) = site(&format!("{root}/index.html>|{files}"), root);
         assert_eq!(files.unwrap(), ["index.html"]);
-        let warning = &report.messages()[0];
-        assert!(
-            warning.starts_with(&format!("Warning: {named}: ")) && warning.contains("PUBLIC"),
-            "{warning}"
-        );
+        let is_named = |it: &String| it.starts_with(&format!("Warning: {named}: "));
+        assert!(report.messages().iter().any(is_named) && report.unknowns.has_risk(), "{report:?}");
     }
     let (files, _) =
         site("index.html>|A.PDF>|staff/a.html>|.assetsignore>.*\n*.pdf\nstaff/\n!*.html", ".");

@@ -121,12 +121,9 @@ fn a_health_check_keeps_its_variables() {
 }
 
 #[test]
-fn a_web_servers_image_has_its_own_directory_and_start_scripts() {
+fn a_web_servers_image_has_its_own_directory() {
     let (layout, ..) = follow("index.html>", "FROM httpd:2\nCOPY . htdocs/", "");
     assert_eq!(layout.root, Path::new("/usr/local/apache2/htdocs"));
-    let text = "FROM nginx\nCOPY www /usr/share/nginx/html\nCOPY env.sh /docker-entrypoint.d/";
-    let report = follow("www/index.html>|env.sh>", text, "").2;
-    assert_eq!(report.guesses.skipped, ["Dockerfile:1: the start script env.sh does not run"]);
 }
 
 #[test]

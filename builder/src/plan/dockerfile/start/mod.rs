@@ -10,7 +10,7 @@
 mod steps;
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use skep_api::OrderBy;
 
@@ -48,9 +48,9 @@ pub struct Invocation {
     pub variables: BTreeMap<String, String>,
     /// The targets of its volumes, configs and secrets.
     pub mounts: Vec<String>,
-    /// The name and text of each mounted file that may configure a web server. `None` is unreadable.
-    /// An app's mounted shell scripts are among them, each named by its target.
-    pub settings: Vec<(String, Option<String>)>,
+    /// The name, text and target of each mounted file that may configure a web server. `None` is
+    /// unreadable. An app's mounted shell scripts are among them, each named by its target.
+    pub settings: Vec<(String, Option<String>, PathBuf)>,
     /// It has ports or routes.
     pub is_reached: bool,
     /// Skep wrote the compose file.
@@ -148,7 +148,7 @@ pub(crate) fn decide(
     report: &mut Report,
 ) -> Result<Start> {
     let (stage, planner) = (&layout.stage, Planner { layout, facts, service });
-    let ((words, origin), mut start) = (layout.words(context, service), Start::default());
+    let ((words, origin), mut start) = (stage.words(context, service), Start::default());
     start.launch.has_dockerfile = layout.origin != Origin::Default;
     start.script = (layout.origin != Origin::Default)
         .then(|| layout.script.iter().map(|it| it.name.as_str()).collect());
@@ -218,7 +218,7 @@ impl Planner<'_> {
     /// The text of one of the container's files, unless a mount hides it.
     fn script_at(&self, context: &Context<'_>, path: &Path) -> Option<(String, String)> {
         let Invocation { settings, mounts, .. } = self.service;
-        if let Some((name, text)) = settings.iter().find(|it| Path::new(&it.0) == path) {
+        if let Some((name, text, _)) = settings.iter().find(|it| Path::new(&it.0) == path) {
             return Some((name.clone(), text.clone()?));
         }
         // A mount of the whole project has the files that the build has.
