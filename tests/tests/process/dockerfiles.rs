@@ -61,6 +61,10 @@ fn a_service_changes_its_way_of_building_only_when_the_user_says_so() -> Result<
     write("Containerfile", "FROM nginx\nCOPY . /usr/share/nginx/html")?;
     deploy("")?.ok()?;
     ensure!(!is_followed()?);
+    // Its rules count although it is not used.
+    write("Containerfile", "FROM nginx\nCOPY . /usr/share/nginx/html\nCMD guard")?;
+    ensure!(deploy("")?.refused()?.contains("command does not run"));
+    write("Containerfile", "FROM nginx\nCOPY . /usr/share/nginx/html")?;
     deploy("dockerfile: Containerfile")?.ok()?;
     ensure!(is_followed()?);
 

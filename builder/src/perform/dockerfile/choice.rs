@@ -18,7 +18,7 @@ use crate::formats::names::DOCKERIGNORE;
 use crate::perform::tools::read;
 use crate::perform::{Job, Surveyed};
 use crate::plan::dockerfile::choice::{
-    ABANDONED, DOCKERFILE_ARGUMENT, KEEP_BUILD, MOVES_DATA, UNUSED, is_final, is_project,
+    ABANDONED, DOCKERFILE_ARGUMENT, KEEP_BUILD, MOVES_DATA, UNUSED, is_final, is_project, is_site,
     precedence,
 };
 use crate::plan::dockerfile::files::{self, Context};
@@ -54,7 +54,8 @@ impl<'a> Job<'a> {
         let has_file = file.is_some() && self.may_follow(report)?;
         let is_indirect = self.target.is_empty()
             && service.is_some_and(|it| !it.is_generated && it.is_indirect());
-        if !self.context.is_dir() || !(has_file || is_indirect) {
+        let is_kept_site = file.is_some() && !has_file && self.is_kept_site();
+        if !self.context.is_dir() || !(has_file || is_indirect || is_kept_site) {
             return Ok(None);
         }
         let (surveyed, mut own) = (self.survey_context(name)?, Report::default());
@@ -79,7 +80,10 @@ impl<'a> Job<'a> {
         };
         let listed = files::of_context(facts, self.request(&surveyed), &mut own)
             .map(|all| context.files = all);
-        if has_file {
+        if is_kept_site {
+            let instructions = self.instructions(name);
+            *rules = check_fallback(&context, facts, self.target, instructions, service, report)?;
+        } else if has_file {
             let reason = self.reason_to_pass(facts, name).map(Error::new);
             let layout = reason.clone().map_or(listed, Err).and_then(|()| {
                 let layout = self.layout(&context, facts, &mut own)?;
@@ -131,6 +135,13 @@ impl<'a> Job<'a> {
             report.unknown(&Origin::file(name), text, if had_it { ABANDONED } else { UNUSED });
         }
         Ok(rules)
+    }
+
+    /// Whether it is a site that is built like its last image. The user has not chosen to ignore its
+    /// Dockerfile, so that file's rules still count.
+    fn is_kept_site(&self) -> bool {
+        self.dockerfile_argument() == Some(KEEP_BUILD)
+            && self.survey().is_ok_and(|it| is_site(&it.facts, self.target))
     }
 
     fn dockerfile_argument(&self) -> Option<&str> {

@@ -68,6 +68,12 @@ pub(crate) fn is_project(facts: &Facts, target: &str) -> bool {
     !matches!(kind::decide(&project, &mut Report::default()), Ok(None))
 }
 
+/// Whether it is a site without its Dockerfile.
+pub(crate) fn is_site(facts: &Facts, target: &str) -> bool {
+    let project = Project::new(facts, Request { target, ..Request::default() });
+    matches!(kind::decide(&project, &mut Report::default()), Ok(Some((Kind::Site(_), _))))
+}
+
 /// Whether the context's project must not be built instead. `file` is empty unless the user named it.
 pub(crate) fn is_final(error: &Error, file: &str) -> bool {
     match error.hint.as_deref() {
