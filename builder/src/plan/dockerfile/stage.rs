@@ -359,9 +359,7 @@ impl Reader<'_> {
             if is_missing && outputs.is_empty() {
                 self.note_missing(copy, source, other.is_some())?;
                 stage.lacking.push((origin.clone(), from, to.clone()));
-            } else if copy.name == "ADD"
-                && source.split('.').skip(1).any(|it| is_among(ARCHIVES, it))
-            {
+            } else if copy.name == "ADD" && is_archive(source) {
                 let text = format!("{source} is copied, but not unpacked");
                 self.report.unknown(&origin, text, NO_FILES);
             }
@@ -444,6 +442,10 @@ impl Reader<'_> {
         self.report.unknown(&origin, format!("{name} is not copied: {reason}"), NO_FILES);
         Ok(())
     }
+}
+
+fn is_archive(name: &str) -> bool {
+    name.split('.').skip(1).any(|it| is_among(ARCHIVES, it))
 }
 
 fn base_of(image: &str) -> Option<Base> {
