@@ -18,12 +18,13 @@ use crate::formats::names::DOCKERIGNORE;
 use crate::perform::tools::read;
 use crate::perform::{Job, Surveyed};
 use crate::plan::dockerfile::choice::{
-    ABANDONED, DOCKERFILE_ARGUMENT, KEEP_BUILD, MOVES_DATA, UNUSED, is_final, is_project,
+    ABANDONED, DOCKERFILE_ARGUMENT, KEEP_BUILD, MOVES_DATA, UNUSED, is_final, is_project, is_site,
     precedence,
 };
 use crate::plan::dockerfile::files::{self, Context};
 use crate::plan::dockerfile::start::{self, Invocation};
 use crate::plan::dockerfile::{Layout, MOUNTS_ARGUMENT, check_fallback};
+use crate::plan::hosts::PathRules;
 use crate::plan::scope;
 
 /// Podman reads it in place of `.dockerignore`.
@@ -38,8 +39,13 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// `None` if neither a Dockerfile nor the service's command concerns the build.
-    pub(in crate::perform) fn prepare(&self, report: &mut Report) -> Result<Option<Prepared>> {
+    /// `None` if neither a Dockerfile nor the service's command concerns the build. A site that is built
+    /// without its Dockerfile gets that file's `rules`.
+    pub(in crate::perform) fn prepare(
+        &self,
+        rules: &mut Option<PathRules>,
+        report: &mut Report,
+    ) -> Result<Option<Prepared>> {
         let (file, service) = (self.dockerfile(), self.docker.service);
         let name = match file.unwrap_or(DOCKERFILE) {
             inline if inline.contains('\n') => "dockerfile_inline",
@@ -48,7 +54,8 @@ impl<'a> Job<'a> {
         let has_file = file.is_some() && self.may_follow(report)?;
         let is_indirect = self.target.is_empty()
             && service.is_some_and(|it| !it.is_generated && it.is_indirect());
-        if !self.context.is_dir() || !(has_file || is_indirect) {
+        let is_kept_site = file.is_some() && !has_file && self.is_kept_site();
+        if !self.context.is_dir() || !(has_file || is_indirect || is_kept_site) {
             return Ok(None);
         }
         let (surveyed, mut own) = (self.survey_context(name)?, Report::default());
@@ -73,7 +80,10 @@ impl<'a> Job<'a> {
         };
         let listed = files::of_context(facts, self.request(&surveyed), &mut own)
             .map(|all| context.files = all);
-        if has_file {
+        if is_kept_site {
+            let instructions = self.instructions(name);
+            *rules = check_fallback(&context, facts, self.target, instructions, service, report)?;
+        } else if has_file {
             let reason = self.reason_to_pass(facts, name).map(Error::new);
             let layout = reason.clone().map_or(listed, Err).and_then(|()| {
                 let layout = self.layout(&context, facts, &mut own)?;
@@ -88,9 +98,11 @@ impl<'a> Job<'a> {
                     report.extend(own);
                     return prepared.map(Some);
                 }
-                Err(error) => self
-                    .fall_back(&context, facts, (error, reason.is_some()), report)
-                    .map_err(|it| it.within(&format!("cannot build {}", self.name)))?,
+                Err(error) => {
+                    *rules = self
+                        .fall_back(&context, facts, (error, reason.is_some()), report)
+                        .map_err(|it| it.within(&format!("cannot build {}", self.name)))?
+                }
             }
         }
         let layout = is_indirect.then(|| start::plain_layout(&context, facts)).flatten();
@@ -107,13 +119,14 @@ impl<'a> Job<'a> {
         facts: &Facts,
         (error, is_by_rule): (Error, bool),
         report: &mut Report,
-    ) -> Result<()> {
+    ) -> Result<Option<PathRules>> {
         let (name, service) = (context.name, self.docker.service);
         if !is_project(facts, self.target) || is_final(&error, self.docker.file) {
             return Err(error);
         }
-        check_fallback(context, facts, self.target, self.instructions(name), service, report)
-            .map_err(|it| if it.message == error.message { it } else { it.within(&error) })?;
+        let rules =
+            check_fallback(context, facts, self.target, self.instructions(name), service, report)
+                .map_err(|it| if it.message == error.message { it } else { it.within(&error) })?;
         if is_by_rule {
             report.note(format!("Building {} without its Dockerfile: {error}", self.name));
         } else {
@@ -121,7 +134,14 @@ impl<'a> Job<'a> {
             let text = format!("it is not used: {error}");
             report.unknown(&Origin::file(name), text, if had_it { ABANDONED } else { UNUSED });
         }
-        Ok(())
+        Ok(rules)
+    }
+
+    /// Whether it is a site that is built like its last image. The user has not chosen to ignore its
+    /// Dockerfile, so that file's rules still count.
+    fn is_kept_site(&self) -> bool {
+        self.dockerfile_argument() == Some(KEEP_BUILD)
+            && self.survey().is_ok_and(|it| is_site(&it.facts, self.target))
     }
 
     fn dockerfile_argument(&self) -> Option<&str> {
@@ -207,9 +227,7 @@ impl<'a> Job<'a> {
 
     fn layout(&self, context: &Context<'_>, facts: &Facts, report: &mut Report) -> Result<Layout> {
         let (service, name) = (self.docker.service, context.name);
-        let mut layout =
-            Layout::of(context, (&self.check_stage(name)?, self.target), service, report)?;
-        layout.refuse_protection(context, service, report)?;
+        let layout = Layout::of(context, (&self.check_stage(name)?, self.target), service, report)?;
         let stranded = service.and_then(|service| layout.stranded(service)).map(|mount| {
             format!("the service mounts {mount}, but {name} puts the project in {}", layout.home)
         });

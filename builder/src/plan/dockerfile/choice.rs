@@ -10,7 +10,6 @@
 //! | a Procfile states the command, or with `skep up` a `start` script | is not used |
 //! | anything else, where Skep would have to guess | is followed |
 
-use super::privacy::{ACCESS_HINT, CANDIDATES_HINT};
 use super::start::Invocation;
 use super::{PROXY_HINT, SERVER_HINT};
 use crate::diagnostics::{Effect, Error, Report};
@@ -69,10 +68,16 @@ pub(crate) fn is_project(facts: &Facts, target: &str) -> bool {
     !matches!(kind::decide(&project, &mut Report::default()), Ok(None))
 }
 
+/// Whether it is a site without its Dockerfile.
+pub(crate) fn is_site(facts: &Facts, target: &str) -> bool {
+    let project = Project::new(facts, Request { target, ..Request::default() });
+    matches!(kind::decide(&project, &mut Report::default()), Ok(Some((Kind::Site(_), _))))
+}
+
 /// Whether the context's project must not be built instead. `file` is empty unless the user named it.
 pub(crate) fn is_final(error: &Error, file: &str) -> bool {
     match error.hint.as_deref() {
         Some(SERVER_HINT | PROXY_HINT) => !file.is_empty(),
-        hint => matches!(hint, Some(ACCESS_HINT | CANDIDATES_HINT | INVALID_HINT | LIMIT_HINT)),
+        hint => matches!(hint, Some(INVALID_HINT | LIMIT_HINT)),
     }
 }
