@@ -34,7 +34,7 @@ pub struct Upstream {
     pub secret: String,
     /// `NAME` or `NAME: SCHEME`; empty for a bearer token.
     pub header: String,
-    /// Rules of the form `[METHOD ]PATH`; empty for every request.
+    /// Rules of the form `[METHOD ]PATH`; empty for every request, or for none if it is lent.
     pub allow: Vec<String>,
     /// Set if an invitation lends it.
     pub budget: Option<RequestBudget>,
@@ -156,8 +156,9 @@ impl Upstream {
                     .strip_suffix('*')
                     .map_or(pattern == path, |start| path.starts_with(start))
         };
+        let is_open = self.allow.is_empty() && self.budget.is_none();
         METHODS.contains(&method)
-            && (self.allow.is_empty() || self.allow.iter().any(|rule| matches(split_rule(rule))))
+            && (is_open || self.allow.iter().any(|rule| matches(split_rule(rule))))
     }
 
     /// An error about this upstream.
@@ -258,6 +259,14 @@ mod tests {
         ] {
             assert_eq!(upstream.allows(method, path), expected, "{method} {path}");
         }
+    }
+
+    #[test]
+    fn a_lent_key_without_rules_opens_nothing() {
+        let mut upstream = parse(r#""header": "X-Key""#).unwrap();
+        assert!(upstream.allows("GET", "/v1/files"));
+        upstream.budget = Some(RequestBudget::default());
+        assert!(!upstream.allows("GET", "/v1/files"));
     }
 
     #[test]

@@ -266,7 +266,7 @@ async fn usage(client: &Client, name: String) -> CliResult<()> {
     let loan = client.loans().get_loan(pb::ByName { name }).await.map_err(loan_error)?.into_inner();
     let mut rows = Vec::new();
     for it in &loan.upstreams {
-        let allowed = if it.allow.is_empty() { "every path".into() } else { it.allow.join(", ") };
+        let allowed = if it.allow.is_empty() { "no path".into() } else { it.allow.join(", ") };
         out::note(&format!(
             "http://{} is {} with secret {}, for {allowed}",
             it.name, it.url, it.secret

@@ -211,6 +211,7 @@ await host.getByText("Lend a key", { exact: true }).click();
 for (const [label, value] of [["Name in the apps", "api"], ["The API's URL", "https://api.test"], ["Requests of the class", "50"], ["Key", "not-a-real-key"]]) {
   await host.getByLabel(label, { exact: true }).fill(value);
 }
+await host.getByLabel("Allowed paths").fill("/v1/*");
 await button(host, "Lend key").click();
 await host.getByRole("alert").filter({ hasText: "is above the total of 50" }).waitFor();
 await host.getByLabel("Seats, including those taken").fill("31");

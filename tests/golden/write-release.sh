@@ -129,7 +129,7 @@ printf starter >site/index.html
 echo 'services: {web: {build: site}}' >starter.yaml
 printf the-lent-key | "$skep" secret create lent -
 link=$("$skep" invite create --set require= --set expires=never --starter starter.yaml class \
-    --upstream name=api,url=http://host.docker.internal:19677,secret=lent,requests=5)
+    --upstream 'name=api,url=http://host.docker.internal:19677,secret=lent,allow=/*,requests=5')
 ask invite/preview -d "{\"token\": \"${link#*#}\"}" | jq -r .credential >visitor.token
 ask invite/accept -d "{\"token\": \"${link#*#}\", \"name\": \"cyril\", \"credential\": \"$(cat visitor.token)\"}"
 rm cookies

@@ -97,9 +97,9 @@ pub(crate) struct InviteCreate {
     /// Compose file or project directory to deploy for each tenant; its images are built and shared
     #[arg(long, value_name = "PATH")]
     pub(crate) starter: Option<PathBuf>,
-    /// Lend an API key that visitors cannot read, as `name=api,url=URL,secret=NAME` (repeatable)
+    /// Lend an API key that visitors cannot read, as `name=api,url=URL,secret=NAME,allow=PATH` (repeatable)
     ///
-    /// Their apps reach the API at `http://api/`. Further keys are `header`, `allow` (repeatable),
+    /// Their apps reach the API at `http://api/`. Repeat `allow` for each path. Further keys are `header`,
     /// `requests` for each visitor (default: 100) and `total`.
     #[arg(long = "upstream", value_name = "KEY=VALUE,...")]
     pub(crate) upstreams: Vec<String>,

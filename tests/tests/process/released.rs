@@ -271,6 +271,9 @@ fn check_standalone_tasks(manager: &Daemon) -> Result<()> {
 /// The server gets the lent key, and the visitor's count continues.
 fn check_loan(manager: &Daemon, server: &Receiver) -> Result<()> {
     let port = publish_for_tenant(manager, "cyril", "cyril_caller")?;
+    // That release lent it without `allow`.
+    wait_for("the refusal", || http::get(port, "/get/api/lent"), |it| it.body.starts_with("403"))?;
+    manager.skep(&["invite", "update", "--upstream", "name=api,allow=/lent", "class"])?.ok()?;
     wait_for("the upstream", || http::get(port, "/get/api/lent"), |it| it.body.starts_with("200"))?;
     assert_eq!(server.requests("/lent")[0].headers["authorization"], "Bearer the-lent-key");
     let usage = || manager.skep(&["invite", "usage", "class"])?.ok();

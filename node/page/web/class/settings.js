@@ -123,7 +123,7 @@ async function lend(invitation, lent, value) {
   if (key ? value("secret") : !lent && !value("secret")) throw new Error("type a key or choose a secret, but not both");
   const secret = key ? `${invitation}-key-${Date.now().toString(36)}` : value("secret");
   const rules = value("allow").split("\n").map((rule) => rule.trim()).filter(Boolean);
-  if (rules.length === 0 && lent?.allow.length) throw new Error("the list of paths is empty – write /* to allow every path");
+  if (rules.length === 0) throw new Error("the list of paths is empty – write /* to allow every path");
   const pairs = [["name", name], ["secret", secret], ...["url", "header", "requests", "total"].map((it) => [it, value(it)]), ...rules.map((rule) => ["allow", rule])];
   const listed = pairs.find(([, text]) => text.includes(","));
   if (listed) throw new Error(`${listed[0]} cannot contain a comma`);

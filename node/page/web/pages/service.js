@@ -149,10 +149,10 @@ function settings(service, changed) {
  */
 function upstreams({ upstreams }, lent) {
   /** @param {string[]} allow */
-  const rules = (allow) => h("p", { class: "soft" }, `Allows ${allow.join(", ") || "every request"}.`);
+  const rules = (allow, otherwise = "every request") => h("p", { class: "soft" }, `Allows ${allow.join(", ") || otherwise}.`);
   const all = [
     ...upstreams.map(({ name, url, secret, allow }) => [name, [`${url}, with the key in secret ${secret}`, rules(allow)]]),
-    ...lent.map((each) => [each.name, ["Lent by the invitation. ", budget(each), rules(each.allow)]])];
+    ...lent.map((each) => [each.name, ["Lent by the invitation. ", budget(each), rules(each.allow, "no request")]])];
   return all.length > 0 ? facts(Object.fromEntries(all)) : h("p", { class: "soft" }, "None. An upstream lets tasks call an API without seeing its key.");
 }
 

@@ -130,7 +130,10 @@ fn replace_link(size: usize) -> Result<()> {
         Result::<Vec<_>>::from_iter(names.iter().map(|it| run(&format!("service ps -q {it}_web"))))
     };
     let before = tasks()?;
-    run(&format!("invite update --upstream name=api,url={url},secret=key,requests=100000 class"))?;
+    let lend = format!("invite update class --upstream name=api,url={url},secret=key");
+    let refused = daemon.skep(&Vec::from_iter(lend.split(' ')))?.refused()?;
+    ensure!(refused.contains("a lent key needs `allow`"), "{refused}");
+    run(&format!("{lend},allow=/*,requests=100000"))?;
     let is_answer = |body: &String| body.starts_with("200: Bearer");
     for name in &names {
         wait_for("the lent key", || through_app(port, name, "a"), is_answer)?;

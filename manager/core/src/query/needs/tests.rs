@@ -186,7 +186,7 @@ fn a_secret_that_no_task_receives_has_dependents_too() {
     let routes =
         r#"[{"host":"a.test","basic_auth":"key"},{"host":"b.test","tls":{"secret":"key"}}]"#;
     swarm.run(&format!("svc web replicas=0 label={}:{routes}", RouteSpec::LABEL));
-    let set = ["name=api,url=https://api.test,secret=key".to_owned()];
+    let set = ["name=api,url=https://api.test,secret=key,allow=/a".to_owned()];
     let view = swarm.view();
     let mut settings = crate::backup::BackupSettings::default();
     (settings.enabled, settings.secret) = (true, view.secret_named("key").map(|it| it.id));

@@ -1,4 +1,4 @@
-//! A lent upstream whose total is spent. One visitor's spent budget is not a problem.
+//! A lent upstream that refuses every visitor. One visitor's spent budget is not a problem.
 
 use skep_api::Time;
 
@@ -16,6 +16,16 @@ pub(super) fn problems(view: &View, now: Time) -> Vec<Problem> {
             let key = format!("{invitation}/{upstream}");
             let problem = Problem::new("budget-spent", &key, invitation, &cause, since);
             problems.push(problem.with_command(format!("skep invite usage {invitation}")));
+        }
+        let since = view.record_meta::<Loan>(invitation).map_or(now, |meta| meta.updated_at);
+        for upstream in loan.upstreams.iter().filter(|it| it.allow.is_empty()) {
+            let name = &upstream.name;
+            let cause = format!("upstream {name} has no `allow`, so every request is refused");
+            let key = format!("{invitation}/{name}");
+            let problem = Problem::new("loan-closed", &key, invitation, &cause, since);
+            problems.push(problem.with_command(format!(
+                "skep invite update --upstream name={name},allow=PATH {invitation}"
+            )));
         }
     }
     problems

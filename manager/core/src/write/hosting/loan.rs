@@ -177,17 +177,19 @@ impl Loan {
         if let Some(budget) = upstream.budget.as_mut().filter(|_| is_new && !has("total")) {
             budget.total = budget.each.saturating_mul(uses.into());
         }
+        if upstream.allow.is_empty() {
+            return Err(upstream.invalid("a lent key needs `allow`").hint(
+                "name the paths that visitors may request, such as `allow=/v1/messages`, or give \
+                 them all that the key permits with `allow=/*`",
+            ));
+        }
         self.upstreams.push(upstream);
         Ok(())
     }
 
     fn warnings(&self, view: &View) -> Vec<String> {
-        let open = self.upstreams.iter().filter(|it| it.allow.is_empty());
-        let mut warnings = Vec::from_iter(open.map(|Upstream { name, .. }| {
-            format!("visitors can do all that the key of upstream {name} permits; limit them with `allow`")
-        }));
         let above = self.budgets().filter(|(_, budget)| budget.each > budget.total);
-        warnings.extend(above.map(|(name, RequestBudget { each, total, .. })| {
+        let mut warnings = Vec::from_iter(above.map(|(name, RequestBudget { each, total, .. })| {
             format!(
                 "a visitor's budget of {each} requests to upstream {name} is above the total of \
                  {total}, so one visitor can spend it all; raise `total`"

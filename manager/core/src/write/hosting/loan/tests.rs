@@ -31,7 +31,7 @@ fn class() -> Cluster {
     swarm.apply(vec![swarm.view().put_record("class", "", &invitation(1))]);
     let key = admit_create_secret(&swarm.view(), secret_spec("key", "12345678"), &mut swarm.ids);
     swarm.apply(key.unwrap().changes);
-    lend(&mut swarm, "name=api,url=https://a.test,secret=key,requests=2,total=3").unwrap();
+    lend(&mut swarm, "name=api,url=https://a.test,secret=key,allow=/a,requests=2,total=3").unwrap();
     for (name, proof) in [("ann", 1), ("bob", 1), ("eve", 2)] {
         let request = TenantRequest { name: name.to_owned(), ..Default::default() };
         let admitted = admit_put_tenants(&swarm.view(), &[request], swarm.now, &mut swarm.ids);
@@ -122,8 +122,27 @@ fn an_invalid_change_is_refused_and_the_stored_forms_are_pinned() {
     assert_eq!(
         serde_json::to_string(&(view.get::<Loan>("class"), view.get::<LoanUse>("visitor/ann")))
             .unwrap(),
-        r#"[{"upstreams":[{"name":"api","url":"https://a.test","secret":"key","header":"","allow":[],"budget":{"each":2,"total":3}}]},{"api":1}]"#
+        r#"[{"upstreams":[{"name":"api","url":"https://a.test","secret":"key","header":"","allow":["/a"],"budget":{"each":2,"total":3}}]},{"api":1}]"#
     );
+}
+
+fn closed(swarm: &Cluster) -> Vec<String> {
+    let problems = crate::problems::list(&swarm.view(), &[], swarm.now).into_iter();
+    problems.filter(|it| it.kind == "loan-closed").map(|it| it.id).collect()
+}
+
+#[test]
+fn a_key_is_not_lent_without_rules_and_a_stored_one_is_a_problem() {
+    let swarm = &mut class();
+    let error = lend(swarm, "name=new,url=https://a.test,secret=key").unwrap_err();
+    assert_eq!(error.message, r#"upstream "new": a lent key needs `allow`"#);
+    let mut loan = swarm.view().get::<Loan>("class").unwrap().clone();
+    loan.upstreams[0].allow.clear();
+    swarm.apply(vec![swarm.view().put_record("class", "", &loan)]);
+    assert_eq!(closed(swarm), ["loan-closed/class/api"]);
+    assert!(lend(swarm, "name=api,requests=3").is_err());
+    lend(swarm, "name=api,allow=/*").unwrap();
+    assert!(closed(swarm).is_empty());
 }
 
 fn update(swarm: &mut Cluster, update: &InvitationUpdate) -> Result<String> {
