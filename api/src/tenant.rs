@@ -80,10 +80,13 @@ pub struct TenantPolicy {
     pub host_ports: bool,
     /// Public keys in PEM form, one of which must have signed each image; empty for no check.
     pub signing_keys: Vec<String>,
-    /// Whether its tasks run only where the kernel provides Landlock.
-    pub require_landlock: bool,
-    /// Whether its tasks run only where the kernel provides seccomp.
-    pub require_seccomp: bool,
+    /// Whether the host has named Landlock as required. `required` gives the effect.
+    require_landlock: bool,
+    /// The same for seccomp.
+    require_seccomp: bool,
+    /// Whether the host has waived both. Needs feature level 11.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub waives_confinement: bool,
 }
 
 /// The settings that new tenants start with, as [`Tenant::set`] accepts them.
@@ -118,9 +121,9 @@ pub struct TenantGrant {
     pub log_bytes_per_second: u64,
     /// How much time compiling its components may take.
     pub compile_seconds_per_hour: u64,
-    /// See [`TenantPolicy::require_landlock`].
+    /// Whether its tasks run only where the kernel provides Landlock.
     pub require_landlock: bool,
-    /// See [`TenantPolicy::require_seccomp`].
+    /// Whether its tasks run only where the kernel provides seccomp.
     pub require_seccomp: bool,
 }
 
@@ -168,6 +171,7 @@ impl Tenant {
     /// What nodes are told about it.
     pub fn grant(&self) -> TenantGrant {
         let limit = |quota| self.quotas.limit(quota).unwrap_or(0);
+        let [require_landlock, require_seccomp] = self.policy.required();
         TenantGrant {
             id: self.id.clone(),
             name: self.name.clone(),
@@ -176,13 +180,22 @@ impl Tenant {
             disk_bytes: limit(Quota::Disk),
             log_bytes_per_second: limit(Quota::LogRate),
             compile_seconds_per_hour: limit(Quota::CompileTime),
-            require_landlock: self.policy.require_landlock,
-            require_seccomp: self.policy.require_seccomp,
+            require_landlock,
+            require_seccomp,
         }
     }
 }
 
 impl TenantPolicy {
+    /// Whether its nodes must provide Landlock, and seccomp. They need both unless the host has
+    /// chosen otherwise.
+    fn required(&self) -> [bool; 2] {
+        match [self.require_landlock, self.require_seccomp] {
+            [false, false] => [!self.waives_confinement; 2],
+            named => named,
+        }
+    }
+
     /// Whether the tenant may publish `port`.
     pub fn allows_port(&self, port: u16) -> bool {
         self.ports.iter().any(|(first, last)| (*first..=*last).contains(&port))

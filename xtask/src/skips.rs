@@ -34,7 +34,7 @@ const NEEDS: &[(&str, &[&str])] = &[
         ],
     ),
     // Part of a test: `runtime/tests/compiler/confinement.rs` looks for this name in its arguments.
-    (LANDLOCK, &["isolation_by_landlock", "a_workshop_participant_deploys"]),
+    (LANDLOCK, &["isolation_by_landlock", "a_workshop_participant_deploys", "tenant"]),
     (LOOP_DEVICES, &["block_device"]),
     ("/usr/sbin/mkfs.ext4", &["block_device"]),
     ("ip", &[SWARM]),

@@ -51,6 +51,7 @@ impl Tenant {
                 let required = list.parse("`landlock` or `seccomp`", known)?;
                 policy.require_landlock = required.contains(&"landlock");
                 policy.require_seccomp = required.contains(&"seccomp");
+                policy.waives_confinement = required.is_empty();
             }
             _ => {
                 let policy = self.policy_values();
@@ -73,8 +74,8 @@ impl Tenant {
             true => first.to_string(),
             false => format!("{first}-{last}"),
         };
-        let required = [(policy.require_landlock, "landlock"), (policy.require_seccomp, "seccomp")];
-        let required = required.into_iter().filter_map(|(on, name)| on.then_some(name));
+        let required = policy.required().into_iter().zip(["landlock", "seccomp"]);
+        let required = required.filter_map(|(on, name)| on.then_some(name));
         map_of([
             ("ports", Vec::from_iter(policy.ports.iter().map(range)).join(",")),
             ("domains", policy.domains.join(",")),

@@ -21,6 +21,21 @@ fn stored_records_are_read_and_settings_reproduce_them() {
 }
 
 #[test]
+fn a_tenant_needs_both_mechanisms_unless_they_are_waived() {
+    let required =
+        |tenant: &Tenant| [tenant.grant().require_landlock, tenant.grant().require_seccomp];
+    let earlier = STORED.replace(r#"landlock":true"#, r#"landlock":false"#);
+    let mut tenant: Tenant = serde_json::from_str(&earlier).unwrap();
+    assert_eq!([required(&tenant), required(&Tenant::default())], [[true; 2]; 2]);
+    assert_eq!(tenant.policy_values()["require"], "landlock,seccomp");
+    for (value, expected) in [("", [false; 2]), ("seccomp", [false, true])] {
+        tenant.set("require", value).unwrap();
+        assert_eq!(required(&tenant), expected);
+        assert_eq!(tenant.policy_values()["require"], value);
+    }
+}
+
+#[test]
 fn serial_ports_are_stored_in_the_policy() {
     let mut tenant = Tenant::new("7".to_owned(), "ann");
     tenant.set("devices", "/dev/ttyS1, /dev/ttyS2").unwrap();

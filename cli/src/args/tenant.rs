@@ -139,7 +139,7 @@ const LISTS: [(&str, Option<&str>, &str, &str); 12] = [
     ("bind-mounts", Some("bind-mount"), "DIR", "Host directories that it may mount (default: none)"),
     ("devices", Some("device"), "PATH", "Devices that it may use (default: none)"),
     ("signing-keys", Some("signing-key"), "FILE", "Cosign public keys, one of which must have signed each image"),
-    ("require", None, "MECHANISM", "Confinement that its nodes must provide: landlock, seccomp"),
+    ("require", None, "MECHANISM", "Confinement that its nodes must provide (default: landlock,seccomp)"),
 ];
 
 fn flags() -> impl Iterator<Item = Arg> {

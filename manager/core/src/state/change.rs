@@ -5,14 +5,16 @@ use std::fmt;
 use std::time::Duration;
 
 use skep_api::levels::{
-    HOSTING_LEVEL, LINKS_LEVEL, NAMES_LEVEL, OWNERS_LEVEL, SCALE_TO_ZERO_LEVEL,
+    HOSTING_LEVEL, LINKS_LEVEL, NAMES_LEVEL, OWNERS_LEVEL, SCALE_TO_ZERO_LEVEL, WAIVER_LEVEL,
 };
 use skep_api::{
     Access, Authority, Cluster, Config, Deed, Generic, Id, Image, Meta, Network, Node, PortConfig,
     Secret, Service, Task, TaskAddress, TaskState, TaskStatus, Time,
 };
 
-use crate::state::levels::{needs_hosting_level, needs_links_level, needs_names_level};
+use crate::state::levels::{
+    needs_hosting_level, needs_links_level, needs_names_level, needs_waiver_level,
+};
 use crate::state::{is_record, record_level};
 
 /// The most changes per Raft entry, as in Swarm: an entry must be small enough to send and apply at
@@ -131,6 +133,11 @@ impl Change {
                 if o.spec.stack.as_deref().and_then(skep_api::Provisioner::of).is_some() =>
             {
                 HOSTING_LEVEL
+            }
+            Self::Create(Object::Config(o)) | Self::Update(Object::Config(o))
+                if needs_waiver_level(o) =>
+            {
+                WAIVER_LEVEL
             }
             Self::Create(Object::Config(o)) | Self::Update(Object::Config(o))
                 if needs_hosting_level(o) =>

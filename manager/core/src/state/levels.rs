@@ -22,6 +22,17 @@ pub(crate) fn needs_links_level(record: &Config) -> bool {
         && serde_json::from_slice::<Invitation>(&record.spec.data).is_ok_and(|it| it.link.is_some())
 }
 
+/// Whether an encoded record has a field that a manager below `WAIVER_LEVEL` would drop.
+pub(crate) fn needs_waiver_level(record: &Config) -> bool {
+    let json = record.spec.data.as_slice();
+    match record.spec.name.split_once('/') {
+        Some((Tenant::KIND, _)) => {
+            serde_json::from_slice::<Tenant>(json).is_ok_and(|it| it.policy.waives_confinement)
+        }
+        _ => false,
+    }
+}
+
 /// The setting for the time from a tenant's expiry to its deletion.
 pub(crate) const DELETE_AFTER: &str = "delete-after";
 

@@ -178,7 +178,7 @@ fn check_requirements(grant: &TenantGrant, available: Confinement) -> Result<(),
     };
     let message = format!("tenant {} requires {missing}, which this node lacks", grant.name);
     Err(Error::new(ErrorKind::FailedPrecondition, message)
-        .hint("limit the tenant to nodes whose `skep info` lists it"))
+        .hint("limit the tenant to nodes whose `skep info` lists it, or waive it with `skep tenant update --require`"))
 }
 
 fn cannot_start(error: io::Error) -> Error {

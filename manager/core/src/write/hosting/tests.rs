@@ -170,7 +170,7 @@ fn an_invited_tenant_is_restricted_unless_its_template_or_invitation_says_otherw
     let ann = view.tenant("ann").unwrap();
     let policy = &ann.policy;
     assert!(policy.egress.is_empty() && policy.bind_mounts.is_empty() && !policy.host_ports);
-    assert!(policy.require_landlock && policy.require_seccomp);
+    assert!(!policy.waives_confinement);
     let limits = [Quota::Tasks, Quota::Services, Quota::Routes].map(|it| ann.quotas.limit(it));
     assert_eq!(limits, [Some(7), Some(5), Some(3)]);
     assert_eq!(view.deletion_date(ann).unwrap().since(swarm.now).as_secs(), 32 * 3600);
@@ -346,4 +346,14 @@ fn an_expiry_spares_a_renewed_stack_and_a_later_one_of_the_same_name() {
     assert_eq!(swarm.view().stack_expiry("pr"), None);
     deleted_after(&mut swarm, HOUR);
     assert_eq!((swarm.view().services().count(), Deletion::all(&swarm.view()).count()), (1, 0));
+}
+
+#[test]
+fn a_waiver_of_confinement_has_a_stable_form_and_needs_its_level() {
+    let golden = include_str!("../../../../../tests/golden/level-11.tenant-policy.json");
+    let mut tenant = skep_api::Tenant::new("1".to_owned(), "ann");
+    tenant.set("require", "").unwrap();
+    assert_eq!(format!("{}\n", serde_json::to_string(&tenant.policy).unwrap()), golden);
+    assert_eq!(tenant.policy, serde_json::from_str(golden).unwrap());
+    assert_eq!(crate::Store::new().view().put_record("ann", "ann", &tenant).level(), 11);
 }
