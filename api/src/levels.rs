@@ -135,5 +135,5 @@ pub const VOLUME_RECORDS_LEVEL: u32 = 10;
 
 /// Backups have every named volume that has not opted out.
 pub const ALL_VOLUMES_LEVEL: u32 = 11;
-/// A tenant needs Landlock and seccomp unless its record waives both.
+/// A tenant's record can waive its confinement, and a restore can suspend a loan.
 pub const WAIVER_LEVEL: u32 = 11;

@@ -151,6 +151,8 @@ pub struct Backup {
     pub(crate) view: View,
     /// Set if the swarm's nodes are lost too.
     pub(crate) rebuild: Option<Rebuild>,
+    /// Whether a restore keeps the credentials of which it cannot tell whether they were revoked.
+    pub keeps_credentials: bool,
     images: u32,
     rest: BackupReader,
 }
@@ -262,7 +264,7 @@ impl Backup {
         pieces.into_iter().for_each(|piece| snapshot.extend_from_slice(&piece));
         let (snapshot, view) =
             blocking(move || read(&snapshot, level).map(|v| (snapshot, v))).await?;
-        Ok(Self { snapshot, view, rebuild: None, images, rest })
+        Ok(Self { snapshot, view, rebuild: None, keeps_credentials: false, images, rest })
     }
 
     /// Has the restore remove the other nodes, or only the managers, and hold all tasks until the

@@ -77,6 +77,7 @@ impl Plugin for Full {
             key: first.key,
             advertise_addr: first.advertise_addr,
             listen_addr: first.listen_addr,
+            keep_credentials: first.keep_credentials,
             rebuild: None,
         };
         self.node(swarm).restore(restore).await.map_err(|error| to_status(&error))

@@ -32,6 +32,7 @@ impl Rebuild for Service {
             key: first.key,
             advertise_addr: first.advertise_addr,
             listen_addr: first.listen_addr,
+            keep_credentials: first.keep_credentials,
             rebuild: Some((source, keep_workers)),
         };
         // Spawned, so that a client that is interrupted does not leave half a manager.

@@ -24,6 +24,7 @@ pub(crate) struct Restore {
     pub(crate) advertise_addr: String,
     pub(crate) listen_addr: String,
     pub(crate) availability: Availability,
+    pub(crate) keep_credentials: bool,
     /// For `skep backup restore`: the backup's name, and whether the workers have survived.
     pub(crate) rebuild: Option<(String, bool)>,
 }
@@ -40,6 +41,7 @@ impl FullNode {
         let level = machine.config.feature_level;
         let mut backup = Backup::open(restore.file, &restore.key, level).await?;
         backup.load_images(&machine.images).await?;
+        backup.keeps_credentials = restore.keep_credentials;
         match restore.rebuild {
             // The old manager's data is lost, so this node must not pass for it.
             Some((source, keep_workers)) => backup.rebuild(source, keep_workers),

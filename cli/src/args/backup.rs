@@ -180,6 +180,9 @@ pub(crate) struct BackupRestore {
     /// Only the managers are lost: keep the workers and the data on them
     #[arg(long)]
     pub(crate) keep_workers: bool,
+    /// Keep credentials, tokens and lent keys even if the backup cannot tell which were revoked
+    #[arg(long)]
+    pub(crate) keep_credentials: bool,
     #[command(flatten)]
     pub(crate) place: AddressFlags,
 }

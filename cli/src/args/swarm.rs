@@ -120,6 +120,9 @@ pub(crate) struct SwarmInit {
     /// Read the backup's key from this file
     #[arg(long, value_name = "FILE", requires = "restore")]
     pub(crate) key_file: Option<PathBuf>,
+    /// Keep the backup's credentials, tokens and lent keys, including any that were revoked later
+    #[arg(long, requires = "restore")]
+    pub(crate) keep_credentials: bool,
     /// Accepted for Docker compatibility; has no effect
     #[arg(long, value_name = "PORT", hide = true)]
     pub(crate) data_path_port: Option<u32>,

@@ -17,10 +17,20 @@ use crate::released::is_unimplemented;
 
 /// The upload chunk size: a quarter of the message limit.
 const PIECE_BYTES: usize = 1 << 20;
-/// For a restore that cannot read the swarm's newest state.
-pub(crate) const REVOCATIONS_UNKNOWN: &str = "warning: credentials, workers' join tokens, lent keys and nodes \
-    that were revoked after this backup are valid again\nhint: review `skep access ls`, `skep swarm \
-    token ls`, `skep node ls` and `skep invite ls`, whose links are closed";
+
+/// The note of a restore that cannot read the swarm's newest state.
+pub(crate) fn revocations_unknown(keeps_credentials: bool) -> &'static str {
+    if keeps_credentials {
+        "warning: credentials, workers' join tokens, lent keys and nodes that were revoked after \
+         this backup are valid again\nhint: review `skep access ls`, `skep swarm token ls`, `skep \
+         node ls` and `skep invite ls`, whose links are closed"
+    } else {
+        "warning: the backup cannot tell what was revoked after it, so credentials and join tokens \
+         are revoked, lent keys are suspended, and invitations are closed\nhint: create new ones, \
+         or leave the swarm and restore it with --keep-credentials; check `skep node ls` for nodes \
+         that you had removed"
+    }
+}
 
 /// Writes a backup. An existing file is never replaced: it may be the one that is needed.
 pub(super) async fn write(client: &Client, args: &Backup) -> CliResult<()> {
@@ -100,6 +110,7 @@ pub(super) async fn restore(client: &Client, path: &Path, args: &SwarmInit) -> C
         advertise_addr: args.place.advertise_addr.clone().unwrap_or_default(),
         listen_addr: args.place.listen_addr.clone().unwrap_or_default(),
         availability: availability.into(),
+        keep_credentials: args.keep_credentials,
         data: piece(&mut file).map_err(|error| unusable(path, &error))?,
     };
     // A read error ends the upload, and the daemon detects the truncation.
@@ -115,7 +126,7 @@ pub(super) async fn restore(client: &Client, path: &Path, args: &SwarmInit) -> C
              add new ones with `skep swarm join-token manager`.",
         done.node_id
     ))?;
-    out::note(REVOCATIONS_UNKNOWN);
+    out::note(revocations_unknown(args.keep_credentials));
     print_backup_target(client).await
 }
 

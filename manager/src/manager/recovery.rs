@@ -67,6 +67,7 @@ impl Manager {
         let mut rebuild = backup.rebuild.take();
         let newest = rebuild.as_mut().and_then(|rebuild| rebuild.credentials.take());
         let secrets = [fresh_secret::<SECRET_LEN>()?, fresh_secret::<SECRET_LEN>()?];
+        let keeps = backup.keeps_credentials;
         drop(backup);
         let founded = found((db, ring), &config, StartMode::Restart).await?;
         founded.write_first(founded.own_level()).await?;
@@ -92,7 +93,7 @@ impl Manager {
             }
             founded.write_first(changes).await?;
         }
-        let changes = revoke_again(&founded.view(), newest.as_ref(), secrets);
+        let changes = revoke_again(&founded.view(), newest.as_ref(), keeps, secrets);
         founded.write_first(changes).await?;
         if let Some(Rebuild { source, .. }) = rebuild {
             let change = start_rebuild(&founded.view(), source);

@@ -348,6 +348,7 @@ fn a_backup_file_holds_the_image_of_a_service_whose_name_was_loaded_again() -> R
     fs::write(old.dir().join("other.wasm"), other)?;
     skep(&old, "image load other.wasm -t app:1")?.ok()?;
     skep(&old, "invite create --set require= launch")?.ok()?;
+    skep(&old, "access create --role viewer leaked")?.ok()?;
     let key = skep(&old, "swarm backup -q swarm.backup")?.ok()?;
     old.kill()?;
 
@@ -357,5 +358,6 @@ fn a_backup_file_holds_the_image_of_a_service_whose_name_was_loaded_again() -> R
     new.skep_input(&Vec::from_iter(line.split(' ')), key.as_bytes())?.ok()?;
     let state = skep(&new, "invite ls --format {{.State}}")?.ok()?;
     assert_eq!(state.trim(), "closed", "its link may have been withdrawn");
+    assert_eq!(skep(&new, "access ls -q")?.ok()?, "", "it may have been revoked");
     get(port, "/").map(drop)
 }

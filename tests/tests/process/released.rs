@@ -401,6 +401,7 @@ fn restore(files: &Path) -> Result<Daemon> {
     let own = format!("127.0.0.1:{}", free_port()?);
     let init =
         ["swarm", "init", "--restore", &backup, "--advertise-addr", &own, "--listen-addr", &own];
+    let init = [&init[..], &["--keep-credentials"]].concat();
     daemon.skep_input(&init, &fs::read(files.join("backup.key"))?)?.ok()?;
     Ok(daemon)
 }
@@ -411,7 +412,8 @@ fn rebuild(files: &Path) -> Result<Daemon> {
     let own = format!("127.0.0.1:{}", free_port()?);
     let addresses = ["--advertise-addr", &own, "--listen-addr", &own];
     let mut restore =
-        [&["backup", "restore", &target, "--key-file", &key][..], &addresses].concat();
+        [&["backup", "restore", &target, "--key-file", &key, "--keep-credentials"][..], &addresses]
+            .concat();
     // Only a time selects the later side of a branch.
     let time = fs::read_to_string(files.join("target.time")).ok();
     restore.extend(time.iter().flat_map(|time| ["--to", time.trim()]));

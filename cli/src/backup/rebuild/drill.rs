@@ -75,7 +75,7 @@ async fn drill(connected: &Client, args: &BackupDrill) -> CliResult<()> {
         availability: "active".to_owned(),
         ..AddressFlags::default()
     };
-    Box::pin(swarm::restore_state(client, &chosen, &addresses, None, false)).await?;
+    Box::pin(swarm::restore_state(client, &chosen, &addresses, None)).await?;
     let (abandon, unrecorded) = apply_abandon(client, &chosen, &args.abandon).await?;
     let status = advance(client, pb::AdvanceRebuildRequest { abandon, ..Default::default() }).await;
     // The leader's hints name commands for its swarm, which ends with the drill.

@@ -11,7 +11,7 @@ use skep_backup::{SecretKey, StateHeader, StateImage, Target};
 use skep_wire::pb;
 
 use super::{Chosen, warnings};
-use crate::args::{AddressFlags, BackupRestore, BackupTarget};
+use crate::args::{AddressFlags, BackupRestore};
 use crate::backup_source::{OLDER_TRIED_MAX, Object, Source, not_found, with_age, with_usable};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
@@ -168,11 +168,10 @@ pub(super) async fn restore(
     crate::membership::availability(&args.place.availability)?;
     crate::membership::without_effect(&args.place);
     let lost = load_images(client, chosen, &args.abandon).await?;
-    let restored =
-        restore_state(client, chosen, &args.place, Some(&args.target), args.keep_workers);
+    let restored = restore_state(client, chosen, &args.place, Some(args));
     let node = restored.await?;
     out::line(&format!("Swarm restored: current node ({node}) is now its only manager.\n"))?;
-    warnings::print_credentials(chosen);
+    warnings::print_credentials(chosen, args.keep_credentials);
     match crate::swarm::join_command(client, &node, NodeRole::Worker).await {
         Ok(text) => out::line(&text)?,
         Err(error) => out::note(&format!("cannot fetch the join token: {error}")),
@@ -222,20 +221,22 @@ pub(super) fn is_named(image: &StateImage, name: &str) -> bool {
     image.names.iter().any(|it| it == name) || image.digest.to_string() == name
 }
 
-/// Returns the node's ID. The swarm continues its backups only if their target is `writable`.
+/// Returns the node's ID. The swarm continues its backups only with `args`, which a drill lacks.
 pub(super) async fn restore_state(
     client: &Client,
     chosen: &Chosen,
     place: &AddressFlags,
-    writable: Option<&BackupTarget>,
-    keep_workers: bool,
+    args: Option<&BackupRestore>,
 ) -> CliResult<String> {
+    let writable = args.map(|it| &it.target);
+    let keep_workers = args.is_some_and(|it| it.keep_workers);
     let availability = crate::membership::availability(&place.availability)?;
     let mut first = Some(pb::RestoreSwarmRequest {
         key: chosen.header.key.clone(),
         advertise_addr: place.advertise_addr.clone().unwrap_or_default(),
         listen_addr: place.listen_addr.clone().unwrap_or_default(),
         availability: availability.into(),
+        keep_credentials: args.is_some_and(|it| it.keep_credentials),
         data: Vec::new(),
     });
     let target = writable.map_or("", |it| it.target.as_str());

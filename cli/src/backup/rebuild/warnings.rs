@@ -35,9 +35,9 @@ pub(super) fn print_thinned(what: &str, oldest: Time) {
 }
 
 /// Says what became of the credentials that were revoked after the chosen state.
-pub(super) fn print_credentials(chosen: &Chosen) {
+pub(super) fn print_credentials(chosen: &Chosen, keeps: bool) {
     match (chosen.newest_credentials(), &chosen.header.credentials) {
-        (None, _) => out::note(crate::swarm::backup::REVOCATIONS_UNKNOWN),
+        (None, _) => out::note(crate::swarm::backup::revocations_unknown(keeps)),
         (Some(newest), Some(own)) if own.is_subset(newest) => {}
         _ => out::note(
             "note: credentials, tokens and invitations that were revoked later stay revoked",

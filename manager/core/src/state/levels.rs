@@ -2,7 +2,7 @@
 
 use skep_api::{Config, Record, SwarmSettings, Tenant, TenantDefaults};
 
-use super::records::Invitation;
+use super::records::{Invitation, Loan};
 
 /// Whether an encoded record of a released kind has a setting that released managers do not know.
 pub(crate) fn needs_hosting_level(record: &Config) -> bool {
@@ -28,6 +28,9 @@ pub(crate) fn needs_waiver_level(record: &Config) -> bool {
     match record.spec.name.split_once('/') {
         Some((Tenant::KIND, _)) => {
             serde_json::from_slice::<Tenant>(json).is_ok_and(|it| it.policy.waives_confinement)
+        }
+        Some((Loan::KIND, _)) => {
+            serde_json::from_slice::<Loan>(json).is_ok_and(|it| !it.suspended.is_empty())
         }
         _ => false,
     }

@@ -1,6 +1,6 @@
 //! A lent upstream that refuses every visitor. One visitor's spent budget is not a problem.
 
-use skep_api::Time;
+use skep_api::{Time, Upstream};
 
 use crate::state::{Loan, LoanUse, Problem, View};
 
@@ -18,14 +18,19 @@ pub(super) fn problems(view: &View, now: Time) -> Vec<Problem> {
             problems.push(problem.with_command(format!("skep invite usage {invitation}")));
         }
         let since = view.record_meta::<Loan>(invitation).map_or(now, |meta| meta.updated_at);
-        for upstream in loan.upstreams.iter().filter(|it| it.allow.is_empty()) {
-            let name = &upstream.name;
-            let cause = format!("upstream {name} has no `allow`, so every request is refused");
+        for Upstream { name, allow, .. } in &loan.upstreams {
+            let (state, keys) = if allow.is_empty() {
+                ("has no `allow`", ",allow=PATH")
+            } else if loan.suspended.contains(name) {
+                ("is suspended since a restore", "")
+            } else {
+                continue;
+            };
+            let cause = format!("upstream {name} {state}, so every request is refused");
             let key = format!("{invitation}/{name}");
             let problem = Problem::new("loan-closed", &key, invitation, &cause, since);
-            problems.push(problem.with_command(format!(
-                "skep invite update --upstream name={name},allow=PATH {invitation}"
-            )));
+            let command = format!("skep invite update --upstream name={name}{keys} {invitation}");
+            problems.push(problem.with_command(command));
         }
     }
     problems

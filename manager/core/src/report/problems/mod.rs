@@ -11,7 +11,7 @@
 //! | `store-unavailable`, `store-full`, `store-degraded`, `store-unclaimed` | see `stores` |
 //! | `backup-failing` | the target or an item has an error or a fault, or an item is overdue |
 //! | `budget-spent` | the total of a lent upstream is spent, and a visitor could need it |
-//! | `loan-closed` | a lent upstream has no `allow` |
+//! | `loan-closed` | a lent upstream has no `allow`, or a restore has suspended it |
 //! | `webhook-failing` | the last request to a webhook failed, or it is paused |
 //!
 //! A suspended tenant has no problems.

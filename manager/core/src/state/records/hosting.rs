@@ -88,6 +88,9 @@ impl Record for Starter {
 #[non_exhaustive]
 pub struct Loan {
     pub upstreams: Vec<Upstream>,
+    /// The names of those that may have been withdrawn after a restored state. Needs feature level 11.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub suspended: Vec<String>,
 }
 
 /// The requests so far, by upstream. A visitor's are removed with its tenant, and stay in the total.

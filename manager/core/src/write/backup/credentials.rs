@@ -1,28 +1,34 @@
 //! Keeps a restore from reviving what was revoked after its state.
 //!
-//! | in the restored state | if the newest state is known | otherwise |
-//! |---|---|---|
-//! | an invitation | removed unless that has it | kept |
-//! | its link | closed unless that has it | closed |
-//! | the managers' join token | replaced unless that has it | replaced |
-//! | the workers' join token | replaced unless that has it | kept |
-//! | an access credential, a named token or a worker | removed unless that has it | kept |
+//! | in the restored state | if the newest state is known | otherwise | unless the user keeps them |
+//! |---|---|---|---|
+//! | an invitation | removed unless that has it | kept | kept |
+//! | its link | closed unless that has it | closed | closed |
+//! | a lent key | suspended unless that lends it alike | suspended | kept |
+//! | the managers' join token | replaced unless that has it | replaced | replaced |
+//! | the workers' join token | replaced unless that has it | replaced | kept |
+//! | an access credential or a named token | removed unless that has it | removed | kept |
+//! | a worker | removed unless that has it | kept | kept |
 //!
-//! Users and devices need the kept ones to reach the recovered swarm. Below feature level 10, an
-//! invitation is removed instead of closed.
+//! The workers hold the data that the recovered swarm needs. Below feature level 10, an invitation
+//! is removed instead of closed, and below 11 a loan is removed instead of suspended.
 
 use std::collections::BTreeSet;
 
-use skep_api::{ClusterSpec, Digest, Id, SecretBytes, Time};
+use skep_api::{ClusterSpec, Digest, Id, SecretBytes, Time, Upstream};
 
-use crate::state::{Change, Invitation, Key, NamedToken, Object, View};
+use crate::state::{Change, Invitation, Key, Loan, NamedToken, Object, View};
 use crate::write::enrolment::remove_token;
 
 /// Identifies everything that gives access to the swarm. Backups store the result.
 pub fn credentials(view: &View) -> BTreeSet<Digest> {
     let mut all = BTreeSet::from_iter(view.accesses().map(|access| of_id(access.id)));
     all.extend(view.nodes().map(|node| of_id(node.id)));
-    for (_, invitation) in view.all::<Invitation>() {
+    for (name, invitation) in view.all::<Invitation>() {
+        let loan = view.get::<Loan>(name).into_iter();
+        let lent =
+            loan.flat_map(|it| it.upstreams.iter().filter(|one| !it.suspended.contains(&one.name)));
+        all.extend(lent.map(|upstream| of_lent(invitation, upstream)));
         all.extend((!invitation.is_closed()).then_some(invitation.proof));
         all.extend(invitation.link.map(|_| of_invitation(invitation)));
     }
@@ -34,27 +40,33 @@ pub fn credentials(view: &View) -> BTreeSet<Digest> {
 }
 
 /// Revokes as the table says, once this node is the only manager. `newest` are the [`credentials`]
-/// of the swarm's newest state, and the secrets are 16 new random bytes each.
+/// of the swarm's newest state, `keeps` is the user's choice without them, and the secrets are 16 new
+/// random bytes each.
 pub fn revoke_again(
     view: &View,
     newest: Option<&BTreeSet<Digest>>,
+    keeps: bool,
     [worker_secret, manager_secret]: [SecretBytes; 2],
 ) -> Vec<Change> {
     let is_revoked = |digest: Digest| newest.is_some_and(|valid| !valid.contains(&digest));
     let is_doubtful = |digest: Digest| newest.is_none() || is_revoked(digest);
-    let accesses = view.accesses().filter(|access| is_revoked(of_id(access.id)));
+    let is_withheld = |digest: Digest| if keeps { is_revoked(digest) } else { is_doubtful(digest) };
+    let accesses = view.accesses().filter(|access| is_withheld(of_id(access.id)));
     let mut changes = Vec::from_iter(accesses.map(|access| Change::Remove(Key::Access(access.id))));
-    for (name, invitation) in view.all::<Invitation>().filter(|(_, it)| is_doubtful(it.proof)) {
-        let mut closed = invitation.clone();
-        closed.link_mut().is_closed = true;
-        let close = view.put_record(name, "", &closed);
-        if is_revoked(of_invitation(invitation)) || !view.can_store(&close) {
-            changes.extend(Invitation::removal(view, name));
-        } else {
+    for (name, invitation) in view.all::<Invitation>() {
+        if is_doubtful(invitation.proof) {
+            let mut closed = invitation.clone();
+            closed.link_mut().is_closed = true;
+            let close = view.put_record(name, "", &closed);
+            if is_revoked(of_invitation(invitation)) || !view.can_store(&close) {
+                changes.extend(Invitation::removal(view, name));
+                continue;
+            }
             changes.push(close);
         }
+        changes.extend(suspend_loan(view, name, &|it| is_withheld(of_lent(invitation, it))));
     }
-    for (name, _) in view.all::<NamedToken>().filter(|(_, it)| is_revoked(it.proof)) {
+    for (name, _) in view.all::<NamedToken>().filter(|(_, it)| is_withheld(it.proof)) {
         changes.extend(remove_token(view, name).unwrap_or_default());
     }
     let Some(before) = view.authority() else { return changes };
@@ -64,7 +76,7 @@ pub fn revoke_again(
         changes.extend(view.remove_volume_pages(node.id));
         authority.removed.insert(node.id, refused_until(view));
     }
-    if is_revoked(Digest::of(before.worker_secret.expose())) {
+    if is_withheld(Digest::of(before.worker_secret.expose())) {
         authority.worker_secret = worker_secret;
     }
     if is_doubtful(Digest::of(before.manager_secret.expose())) {
@@ -74,6 +86,18 @@ pub fn revoke_again(
         changes.push(Change::Update(Object::Authority(authority)));
     }
     changes
+}
+
+fn suspend_loan(view: &View, name: &str, is_withheld: &dyn Fn(&Upstream) -> bool) -> Vec<Change> {
+    let Some(loan) = view.get::<Loan>(name) else { return Vec::new() };
+    let upstreams = loan.upstreams.iter();
+    let withheld = upstreams.filter(|it| is_withheld(it) || loan.suspended.contains(&it.name));
+    let suspended = Vec::from_iter(withheld.map(|it| it.name.clone()));
+    if suspended.len() == loan.suspended.len() {
+        return Vec::new();
+    }
+    let change = view.put_record(name, "", &Loan { suspended, ..loan.clone() });
+    if view.can_store(&change) { vec![change] } else { Loan::removal(view, name).collect() }
 }
 
 /// Until when a node that a restore removes is refused: twice a certificate's life, because the
@@ -87,6 +111,15 @@ pub(super) fn refused_until(view: &View) -> Time {
 /// Shows that an invitation exists, although its first link no longer works.
 fn of_invitation(invitation: &Invitation) -> Digest {
     Digest::of(format!("invitation {}", invitation.identity()).as_bytes())
+}
+
+/// Changes with anything that a host may have narrowed, such as the paths or the budgets.
+fn of_lent(invitation: &Invitation, upstream: &Upstream) -> Digest {
+    let Upstream { name, url, secret, allow, budget, .. } = upstream;
+    let (identity, allow, budget) =
+        (invitation.identity(), allow.join(","), budget.unwrap_or_default());
+    let (each, total) = (budget.each, budget.total);
+    Digest::of(format!("loan {identity} {name} {url} {secret} {each} {total} {allow}").as_bytes())
 }
 
 /// Not an access credential's proof, which a user could choose again for a lesser role.
@@ -139,8 +172,8 @@ mod tests {
         ]
     }
 
-    fn restore(swarm: &mut Cluster, newest: Option<&BTreeSet<Digest>>) -> View {
-        swarm.apply(revoke_again(&swarm.view(), newest, [secret(201), secret(202)]));
+    fn restore(swarm: &mut Cluster, newest: Option<&BTreeSet<Digest>>, keeps: bool) -> View {
+        swarm.apply(revoke_again(&swarm.view(), newest, keeps, [secret(201), secret(202)]));
         swarm.view()
     }
 
@@ -148,7 +181,10 @@ mod tests {
     fn an_older_state_revives_nothing_that_the_newest_lacks() {
         let (mut original, mut restored) = (swarm(), swarm());
         let view = original.view();
-        assert!(revoke_again(&view, Some(&credentials(&view)), [secret(8), secret(9)]).is_empty());
+        assert!(
+            revoke_again(&view, Some(&credentials(&view)), false, [secret(8), secret(9)])
+                .is_empty()
+        );
         let access = view.accesses().find(|access| access.spec.name == "leaked").unwrap().id;
         let node = view.find_node("leaked").unwrap().id;
         let mut changes =
@@ -158,7 +194,7 @@ mod tests {
         changes.extend(remove_token(&view, "leaked").unwrap());
         original.apply(changes);
 
-        let view = restore(&mut restored, Some(&credentials(&original.view())));
+        let view = restore(&mut restored, Some(&credentials(&original.view())), true);
         assert_eq!(names(&view), [["kept"]; 4]);
         let after = view.authority().unwrap();
         assert_eq!(
@@ -169,8 +205,15 @@ mod tests {
     }
 
     #[test]
-    fn without_the_newest_state_only_what_a_recovery_needs_is_kept() {
-        let view = restore(&mut swarm(), None);
+    fn without_the_newest_state_no_credential_is_revived() {
+        let view = restore(&mut swarm(), None, false);
+        assert_eq!(names(&view).map(|names| names.len()), [2, 0, 0, 2]);
+        assert_eq!(view.authority().unwrap().worker_secret, secret(201));
+    }
+
+    #[test]
+    fn the_user_can_keep_what_a_recovery_needs() {
+        let view = restore(&mut swarm(), None, true);
         assert_eq!(names(&view).map(|names| names.len()), [2; 4]);
         assert!(view.all::<Invitation>().all(|(_, it)| it.is_closed()));
         let after = view.authority().unwrap();

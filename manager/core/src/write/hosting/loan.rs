@@ -6,6 +6,7 @@
 //!
 //! | a request, when | result |
 //! |---|---|
+//! | a restore has suspended the upstream | refused, and not counted |
 //! | the visitor's budget or the total is spent | refused, and not counted |
 //! | otherwise | counted in both |
 
@@ -117,6 +118,10 @@ impl Loan {
         };
         let (tenant, invitation, budget) =
             find().ok_or_else(|| Error::not_found("it is no longer lent to this task"))?;
+        let is_suspended = |loan: &Self| loan.suspended.iter().any(|it| it == upstream);
+        if view.get::<Self>(invitation).is_some_and(is_suspended) {
+            return Err(Error::not_found("it is suspended since a restore; ask your host"));
+        }
         let mut changes = Vec::new();
         for (key, owner, limit, whose) in [
             (visitor_key(tenant), tenant, budget.each, "your"),
@@ -151,10 +156,11 @@ impl Loan {
 
     fn take(&mut self, name: &str) -> Option<Upstream> {
         let index = self.upstreams.iter().position(|it| it.name == name)?;
+        self.suspended.retain(|it| it != name);
         Some(self.upstreams.remove(index))
     }
 
-    /// Applies `name=api,KEY=VALUE,...`.
+    /// Applies `name=api,KEY=VALUE,...`, which also resumes a suspended upstream.
     fn set(&mut self, text: &str, uses: u32) -> Result<()> {
         let fields: Option<Vec<_>> = text.split(',').map(|it| it.trim().split_once('=')).collect();
         let (names, fields): (Vec<_>, Vec<_>) =

@@ -320,9 +320,33 @@ fn a_restore_revives_no_link_and_keeps_the_class_unless_it_was_removed() {
         (None, "is closed", true),
     ] {
         let swarm = &mut class();
-        swarm.apply(revoke_again(&swarm.view(), newest.as_ref(), [secret(8), secret(9)]));
+        swarm.apply(revoke_again(&swarm.view(), newest.as_ref(), true, [secret(8), secret(9)]));
         assert!(entry(swarm, 1).ends_with(state), "{state}");
         assert_eq!(swarm.view().get::<Loan>("class").is_some(), is_lent);
         expect(swarm, "ann", if is_lent { "sent" } else { "it is no longer lent" });
+    }
+}
+
+#[test]
+fn a_restore_suspends_a_loan_that_may_have_been_withdrawn_or_narrowed() {
+    let newest = |set: &[&str], remove: &[String]| {
+        let mut original = class();
+        let set = Vec::from_iter(set.iter().map(|it| (*it).to_owned()));
+        let (change, _) = Loan::admit(&original.view(), ("class", 9), &set, remove).unwrap();
+        original.apply(vec![change]);
+        Some(credentials(&original.view()))
+    };
+    let golden = include_str!("../../../../../../tests/golden/level-11.loan.json");
+    for newest in [None, newest(&[], &["api".to_owned()]), newest(&["name=api,allow=/b"], &[])] {
+        let swarm = &mut class();
+        swarm.apply(revoke_again(&swarm.view(), newest.as_ref(), false, [secret(8), secret(9)]));
+        expect(swarm, "ann", "it is suspended since a restore");
+        assert_eq!(closed(swarm), ["loan-closed/class/api"]);
+        let loan: Loan = serde_json::from_str(golden).unwrap();
+        assert_eq!(swarm.view().get::<Loan>("class"), Some(&loan));
+        assert_eq!(swarm.view().put_record("class", "", &loan).level(), 11);
+        lend(swarm, "name=api").unwrap();
+        expect(swarm, "ann", "sent");
+        assert!(closed(swarm).is_empty());
     }
 }
