@@ -52,6 +52,8 @@ pub use clock::Clock;
 pub use egress::is_dual_stack;
 #[doc(hidden)]
 pub use fabric::docker_api::DockerApiServer;
+#[doc(hidden)]
+pub use ingress::clients::{ActiveRequest, Client, Clients};
 pub use ingress::routes::{AccessLog, RouteTraffic};
 pub use mesh::{MESH_ALPN, MESH_PORT, MeshConfig, Passport, PeerLoad, RelayDialer};
 pub use skep_runtime::{TaskFile, TenantLoad};

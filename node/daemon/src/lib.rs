@@ -13,6 +13,7 @@
 
 mod addr;
 mod archives;
+mod capacity;
 mod catch_panic;
 mod child_process;
 mod clock;

@@ -13,25 +13,23 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use http::{HeaderMap, Uri, header};
+use http_body_util::BodyExt;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
 use skep_api::{Caller, Error, ErrorKind, Result};
 use skep_http::{ServerBuilder, Service, response_body, serve_with_upgrades};
 use skep_worker::sockets::{self, Listener};
 use tokio::net::UnixListener;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::capacity::{Capacity, Place};
 use crate::config::{Listen, NodeConfig};
 use crate::connection::Connection;
-use crate::routes::{Client, Routes};
+use crate::routes::{Client, Routes, refuse_connection};
 use crate::tcp_client::TcpClient;
 use crate::tls::Tls;
 
-/// The concurrent connections of one socket. A client holds one or two, so a thousand indicate a
-/// fault or an attack.
-const CONNECTIONS_MAX: usize = 1024;
 /// How long a client may be silent after connecting.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The head of a request to the web UI. Any site on the same host can fill a browser's cookie jar,
@@ -200,9 +198,9 @@ pub(crate) fn group_id(group: &str) -> Result<u32> {
 }
 
 async fn serve_unix(listener: Arc<UnixListener>, routes: Routes, stop: CancellationToken) {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let capacity = Capacity::new();
     loop {
-        let Ok(permit) = permits.clone().acquire_owned().await else { return };
+        let permit = capacity.permit().await;
         let accept = std::future::poll_fn(|context| match sockets::is_draining() {
             true => std::task::Poll::Pending,
             false => listener.poll_accept(context),
@@ -216,11 +214,9 @@ async fn serve_unix(listener: Arc<UnixListener>, routes: Routes, stop: Cancellat
                     .peer_cred()
                     .map_or_else(|_| "a user".to_owned(), |user| format!("uid {}", user.uid()));
                 let client = Client::new(Guard::Closed, Caller::Local, from);
-                let serving = serve(Box::new(stream), client, routes.clone(), stop.clone());
-                tokio::spawn(skep_api::boxed(async move {
-                    serving.await;
-                    drop(permit);
-                }));
+                capacity.spawn(permit, |place| {
+                    serve(Box::new(stream), client, Some(place), routes.clone(), stop.clone())
+                });
             }
             Err(error) => pause(&error).await,
         }
@@ -235,9 +231,9 @@ pub async fn serve_tcp(
     routes: Routes,
     stop: CancellationToken,
 ) {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let capacity = Capacity::new();
     loop {
-        let Ok(permit) = permits.clone().acquire_owned().await else { return };
+        let permit = capacity.permit().await;
         let accepted = tokio::select! {
             () = stop.cancelled() => return,
             accepted = listener.accept() => accepted,
@@ -250,12 +246,12 @@ pub async fn serve_tcp(
             }
         };
         let (acceptor, routes, stop) = (acceptor.clone(), routes.clone(), stop.clone());
-        tokio::spawn(skep_api::boxed(async move {
+        capacity.spawn(permit, move |place| async move {
             match acceptor {
                 None => {
                     let client = Client::new(guard, Caller::Local, from.ip().to_string());
                     let stream = TcpClient::new(stream, |it| it);
-                    serve(Box::new(stream), client, routes, stop).await;
+                    serve(Box::new(stream), client, Some(place), routes, stop).await;
                 }
                 Some(acceptor) => {
                     let handshake = UNANSWERED.track_future(acceptor.accept(stream));
@@ -265,15 +261,14 @@ pub async fn serve_tcp(
                             let from = format!("{name}{}", from.ip());
                             let client = Client::new(guard, caller, from);
                             let stream = TcpClient::new(stream, |it| it.get_ref().0);
-                            serve(Box::new(stream), client, routes, stop).await;
+                            serve(Box::new(stream), client, Some(place), routes, stop).await;
                         }
                         Ok(Err(error)) => tracing::debug!(%error, "rejected a client"),
                         Err(_) => tracing::debug!("a client did not finish its TLS handshake"),
                     }
                 }
             }
-            drop(permit);
-        }));
+        });
     }
 }
 
@@ -284,7 +279,7 @@ pub(crate) fn for_tasks(routes: Routes) -> skep_worker::DockerApiServer {
     skep_worker::DockerApiServer::new(move |task, pipe| {
         let caller = skep_api::DockerApi::caller(task);
         let client = Client::new(Guard::Closed, caller, "docker.sock".to_owned());
-        let serving = serve(Box::new(pipe), client, routes.clone(), CancellationToken::new());
+        let serving = serve(Box::new(pipe), client, None, routes.clone(), CancellationToken::new());
         daemon.spawn(skep_api::boxed(serving));
     })
 }
@@ -294,17 +289,33 @@ async fn pause(error: &io::Error) {
     tokio::time::sleep(ACCEPT_PAUSE).await;
 }
 
-async fn serve(stream: Connection, client: Client, routes: Routes, stop: CancellationToken) {
+async fn serve(
+    stream: Connection,
+    client: Client,
+    place: Option<Arc<Place>>,
+    routes: Routes,
+    stop: CancellationToken,
+) {
     let is_page = client.guard == Guard::Page;
     let client = Arc::new(client);
     let silent = Arc::new(Mutex::new(Some(UNANSWERED.token())));
     let service: Service = Box::new(move |request| {
         let (routes, client) = (routes.clone(), client.clone());
+        let active = place.as_ref().map(|place| place.begin_request()).transpose();
         let response = UNANSWERED.track_future(async move {
             let version = request.version();
+            let active = match active {
+                Ok(active) => active,
+                Err(error) => return refuse_connection(&request, &error).map(response_body),
+            };
             let mut response = routes.answer(request, &client).await;
             sockets::close_if_draining(version, &mut response);
-            response.map(response_body)
+            // A stream keeps its connection busy. Unlike `map_frame`, this keeps the body's length.
+            let hold = move |error| {
+                let _held = &active;
+                error
+            };
+            response.map(|body| response_body(body.map_err(hold)))
         });
         drop(silent.lock().take());
         Box::pin(response)

@@ -214,6 +214,17 @@ async fn local(request: extract::Request, next: Next) -> Response<Body> {
     }
 }
 
+/// The response on a connection that the socket does not serve, in the form of the client's protocol.
+pub(crate) fn refuse_connection<B>(request: &Request<B>, error: &Error) -> Response<Body> {
+    let kind = request.headers().get(header::CONTENT_TYPE);
+    if kind.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc")) {
+        return skep_wire::to_status(error).into_http();
+    }
+    let body = serde_json::json!({ "message": error.message }).to_string();
+    let headers = [(header::CONTENT_TYPE, "application/json"), (header::CONNECTION, "close")];
+    (StatusCode::SERVICE_UNAVAILABLE, headers, body).into_response()
+}
+
 async fn refuse(error: Error) -> Response<Body> {
     skep_wire::to_status(&error).into_http()
 }

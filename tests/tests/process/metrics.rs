@@ -1,6 +1,8 @@
 //! A node's metrics, in Prometheus and in `skep top`.
 
 use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
@@ -24,6 +26,34 @@ fn promtool(args: &[&str], stdin: &str) -> Result<()> {
     let said = [ended.stdout, ended.stderr].concat();
     ensure!(ended.status.success(), "{args:?}: {}", String::from_utf8_lossy(&said));
     Ok(())
+}
+
+#[test]
+fn a_full_socket_serves_the_next_client_or_says_why_not() -> Result<()> {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
+    let raised = rustix::process::Rlimit { current: limit.maximum, ..limit };
+    rustix::process::setrlimit(rustix::process::Resource::Nofile, raised)?;
+    let port = free_port()?;
+    let args = vec!["--metrics-addr".to_owned(), format!("127.0.0.1:{port}")];
+    let daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
+    daemon.init_swarm()?;
+    let idle = (0..1500).map(|_| TcpStream::connect(("127.0.0.1", port)));
+    let idle = idle.collect::<Result<Vec<_>, _>>()?;
+    assert_eq!(http::get(port, "/metrics")?.status, 200);
+    drop(idle);
+
+    let mut streams = Vec::new();
+    for index in 0..=1024 {
+        let (mut stream, mut status) = (UnixStream::connect(daemon.socket())?, [0; 12]);
+        stream.write_all(b"GET /events HTTP/1.1\r\nHost: d\r\n\r\n")?;
+        stream.read_exact(&mut status)?;
+        assert_eq!(&status[9..], if index < 1024 { b"200" } else { b"503" });
+        streams.push(stream);
+    }
+    let error = daemon.skep(&["service", "ls"])?.refused()?;
+    ensure!(error.contains("limit of 1024 connections"), "{error}");
+    drop(streams);
+    wait_for("a free place", || daemon.skep(&["service", "ls"]), |done| done.code == 0).map(drop)
 }
 
 #[test]

@@ -8,23 +8,23 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// The clients of a port that balances per request.
+/// The clients of a listener that serves HTTP.
 #[derive(Default)]
-pub(super) struct Clients {
+pub struct Clients {
     all: Mutex<BTreeMap<u64, Arc<State>>>,
     /// A logical clock: only the order matters.
     moments: AtomicU64,
 }
 
 /// A client that is connected, until this is dropped.
-pub(super) struct Client {
+pub struct Client {
     id: u64,
     state: Arc<State>,
     among: Arc<Clients>,
 }
 
 /// A request whose response is unfinished.
-pub(super) struct ActiveRequest {
+pub struct ActiveRequest {
     state: Arc<State>,
     among: Arc<Clients>,
 }
@@ -38,7 +38,8 @@ struct State {
 }
 
 impl Clients {
-    pub(super) fn add(self: &Arc<Self>) -> Client {
+    /// Adds an idle client.
+    pub fn add(self: &Arc<Self>) -> Client {
         let id = self.next();
         let state = Arc::new(State { silent: id.into(), ..State::default() });
         self.all.lock().insert(id, state.clone());
@@ -55,6 +56,17 @@ impl Clients {
         }
     }
 
+    /// Evicts the longest idle client if more than `limit` remain. That can be the newest one.
+    pub fn evict_above(&self, limit: usize) {
+        let all = self.all.lock();
+        let is_over = all.len() > limit
+            && all.values().filter(|client| !client.dismissed.is_cancelled()).count() > limit;
+        drop(all);
+        if is_over {
+            self.evict_one();
+        }
+    }
+
     fn next(&self) -> u64 {
         self.moments.fetch_add(1, Ordering::Relaxed)
     }
@@ -62,7 +74,7 @@ impl Clients {
 
 impl Client {
     /// Starts a request.
-    pub(super) fn ask(&self) -> ActiveRequest {
+    pub fn ask(&self) -> ActiveRequest {
         self.state.asking.fetch_add(1, Ordering::Relaxed);
         ActiveRequest { state: self.state.clone(), among: self.among.clone() }
     }
@@ -72,8 +84,13 @@ impl Client {
         self.state.asks()
     }
 
+    /// Whether it has been evicted.
+    pub fn is_dismissed(&self) -> bool {
+        self.state.dismissed.is_cancelled()
+    }
+
     /// Waits until it is evicted.
-    pub(super) async fn dismissed(&self) {
+    pub async fn dismissed(&self) {
         self.state.dismissed.cancelled().await;
     }
 }

@@ -18,7 +18,7 @@
 mod access_log;
 pub(crate) mod attempts;
 pub(crate) mod balance;
-mod clients;
+pub(crate) mod clients;
 mod connection;
 mod forwarded;
 pub(crate) mod head;
