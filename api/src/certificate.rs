@@ -67,6 +67,13 @@ pub struct RouteCertificate {
     pub challenge: Option<String>,
 }
 
+impl RouteCertificate {
+    /// Only its host and source, which tell an offline node whether the host requires HTTPS.
+    pub fn without_key(&self) -> Self {
+        Self { host: self.host.clone(), source: self.source.clone(), ..Self::default() }
+    }
+}
+
 impl Record for RouteCertificate {
     const KIND: &'static str = "certificate";
 }

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 /// How long a handshake waits for the managers after the node's start: several elections.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(30);
-/// Shorter, because an offline node can serve these requests.
+/// The same for a plain HTTP request to a host of which the cache says nothing.
 const REDIRECT_WAIT_MAX: Duration = Duration::from_secs(10);
 const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
@@ -72,28 +72,30 @@ impl Certificates {
         }
     }
 
-    /// Waits until the managers have sent the certificates, unless that of `host` was cached. Routes
+    /// Waits until the managers have sent the certificates, unless the key of `host` was cached. Routes
     /// can be known earlier, from the cached assignments.
     pub(crate) async fn loaded(&self, host: &str) {
         // After the timeout, the handshake fails for lack of a certificate.
-        self.loaded_within(host, LOAD_WAIT_MAX).await;
+        if !self.loaded.is_cancelled() && !self.find(host).is_some_and(|entry| entry.has_key()) {
+            self.loaded_within(LOAD_WAIT_MAX).await;
+        }
     }
 
-    /// The same for a plain HTTP request, whose redirect depends on the certificate.
+    /// The same for a plain HTTP request, whose redirect depends on the certificate's source.
     pub(crate) async fn redirects_known(&self, host: &str) {
-        self.loaded_within(host, REDIRECT_WAIT_MAX).await;
+        if self.redirects(host).is_none() {
+            self.loaded_within(REDIRECT_WAIT_MAX).await;
+        }
     }
 
     /// The limit counts from the node's start, so a node that stays offline delays no later client.
-    async fn loaded_within(&self, host: &str, limit: Duration) {
-        if !self.loaded.is_cancelled() && self.find(host).is_none() {
-            let _ = tokio::time::timeout_at(self.started + limit, self.loaded.cancelled()).await;
-        }
+    async fn loaded_within(&self, limit: Duration) {
+        let _ = tokio::time::timeout_at(self.started + limit, self.loaded.cancelled()).await;
     }
 
     /// The chain and key to present for `host`.
     pub(crate) fn key(&self, host: &str) -> Option<Arc<CertifiedKey>> {
-        let entry = self.find(host)?;
+        let entry = self.find(host).filter(|entry| entry.has_key())?;
         let key = entry.key.get_or_init(|| {
             parse(entry.certificate().pem.0.as_bytes())
                 .inspect_err(|error| tracing::error!(host, %error, "invalid route certificate"))
@@ -102,9 +104,11 @@ impl Certificates {
         key.clone()
     }
 
-    /// Whether clients can be expected to trust the certificate of `host`.
-    pub(crate) fn redirects(&self, host: &str) -> bool {
-        self.find(host).is_some_and(|entry| entry.certificate().source != CertificateSource::Local)
+    /// Whether clients can be expected to trust the certificate of `host`; `None` if only the
+    /// managers can tell.
+    pub(crate) fn redirects(&self, host: &str) -> Option<bool> {
+        let known = self.find(host).map(|it| it.certificate().source != CertificateSource::Local);
+        known.or_else(|| self.loaded.is_cancelled().then_some(false))
     }
 
     /// The response body, if `path` asks for the pending challenge of `host`.
@@ -134,6 +138,11 @@ impl Entry {
     fn by_host(shard: &Arc<[RouteCertificate]>) -> HashMap<String, Arc<Self>> {
         let entry = |index| Arc::new(Self { shard: shard.clone(), index, key: OnceLock::new() });
         shard.iter().enumerate().map(|(index, one)| (one.host.clone(), entry(index))).collect()
+    }
+
+    /// The cache has only the source of most certificates.
+    fn has_key(&self) -> bool {
+        !self.certificate().pem.0.is_empty()
     }
 
     fn certificate(&self) -> &RouteCertificate {
@@ -174,7 +183,10 @@ mod tests {
         let first = chain("a.x.test").unwrap();
         assert_ne!(chain("b.x.test").unwrap(), first);
         assert_eq!(chain("x.test"), None);
-        assert!(certificates.redirects("a.x.test") && !certificates.redirects("b.x.test"));
+        assert_eq!(
+            ["a.x.test", "b.x.test"].map(|it| certificates.redirects(it)),
+            [Some(true), Some(false)]
+        );
         let challenge =
             |host, token| certificates.challenge(host, &format!("{CHALLENGE_PATH}{token}"));
         assert_eq!(challenge("a.x.test", "token").unwrap(), "token.thumbprint");

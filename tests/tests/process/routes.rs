@@ -168,10 +168,11 @@ fn a_failed_release_names_and_keeps_the_password_that_it_drops() -> Result<()> {
     // `ann:secret` and `ann:changed`.
     let (first, second) = ("Basic YW5uOnNlY3JldA==", "Basic YW5uOmNoYW5nZWQ=");
     write_users("create", "5en6G6MezRroT3XKqkdPOmY/BfQ=")?;
-    deploy("--detach=false", "x-skep: {routes: [{host: a.test, basic_auth: staff}]}")?.ok()?;
+    deploy("--detach=false", "x-skep: {routes: [{host: a.test, basic_auth: staff, tls: 'off'}]}")?
+        .ok()?;
 
     // The node rejects a task with a bind mount, which a dry run would refuse.
-    let release = "deploy: {update_config: {order: start-first}}, x-skep: {routes: [a.test]}";
+    let release = "deploy: {update_config: {order: start-first}}, x-skep: {routes: [{host: a.test, tls: 'off'}]}";
     let failing = format!("volumes: ['/srv:/srv'], {release}");
     for (flag, release) in [("--dry-run", release), ("--detach", failing.as_str())] {
         let said = deploy(flag, release)?.stderr;

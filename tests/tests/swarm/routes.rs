@@ -38,6 +38,7 @@ services:
         - host: staff.test
           redirect_from: [www.staff.test]
           basic_auth: users
+          tls: "off"
           allow_from: [192.168.99.0/24]
           sticky: true
           compress: true
@@ -245,7 +246,8 @@ fn every_node_serves_routes_alike_and_an_update_fails_no_request() -> Result<()>
         "--name=edge",
         "--constraint=node.hostname==w1",
         "--update-monitor=1ms",
-        r#"--label=skep.routes=["edge.test", {"host": "staff.edge.test", "basic_auth": "users"}]"#,
+        r#"--label=skep.routes=["edge.test", {"host": "staff.edge.test", "basic_auth": "users", "tls": "off"},
+            {"host": "safe.edge.test", "basic_auth": "users"}]"#,
         r#"--label=skep.offline_secrets={"max_age": "1h"}"#,
         "hello:1",
     ];
@@ -256,6 +258,7 @@ fn every_node_serves_routes_alike_and_an_update_fails_no_request() -> Result<()>
     swarm["w1"].restart()?;
     let at = Endpoint(&swarm, "w1", 80);
     at.wait_for(&get("edge.test", ""), "Hello from")?;
+    at.check(&get("safe.edge.test", PASSWORDS[1].1), "location: https://safe.edge.test/")?;
     at.check(&get("staff.edge.test", ""), "HTTP/1.1 401")?;
     at.check(&get("staff.edge.test", PASSWORDS[1].1), "Hello from")
 }

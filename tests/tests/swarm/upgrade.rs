@@ -81,8 +81,11 @@ fn a_paused_roll_out_keeps_its_password_through_an_upgrade_and_rolls_back() -> R
     swarm["m1"].load("hello-http", "web:1")?;
     swarm["m1"].load("exit-code", "web:2")?;
     swarm["m1"].skep_input(&["secret", "create", "users", "-"], PASSWORDS[0].0.as_bytes())?.ok()?;
-    deploy(&swarm, "web:1", "{host: staff.test, basic_auth: users}")?.ok()?;
-    ensure!(deploy(&swarm, "web:2", "staff.test")?.code != 0, "the broken version converged");
+    deploy(&swarm, "web:1", "{host: staff.test, basic_auth: users, tls: 'off'}")?.ok()?;
+    ensure!(
+        deploy(&swarm, "web:2", "{host: staff.test, tls: 'off'}")?.code != 0,
+        "the broken version converged"
+    );
     let state =
         |swarm: &Swarm| skep(swarm, "m1", "service inspect -f {{.UpdateStatus.State}} site_web");
     wait_for("the pause", || state(&swarm), |state| state.trim() == "paused")?;

@@ -6,6 +6,8 @@
 //! | is also valid for any other route's host | no |
 //! | is a wildcard, and the route is that wildcard, and no other service has a host under it | yes |
 //! | is any other wildcard | no |
+//!
+//! Of every other certificate, it stores only the host and the source.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +23,11 @@ const ANY_LABEL: &str = "any-label-0f3c9a";
 
 /// The items to cache, so that the routes of `services` are served after a start without managers.
 pub(crate) fn items(wanted: &WantedSet, services: &BTreeSet<Id<Service>>) -> Vec<AssignmentItem> {
+    let shards = (0..RouteCertificate::SHARDS).filter_map(|shard| wanted.certificates(shard));
     let mut chosen = BTreeMap::new();
+    for certificate in shards.flat_map(|shard| shard.iter()) {
+        chosen.insert(&certificate.host, certificate.without_key());
+    }
     for routes in services.iter().filter_map(|service| wanted.routes().get(service)) {
         for host in routes.routes.iter().map(|route| &route.host) {
             let shard = wanted.certificates(RouteCertificate::shard(host));
@@ -107,7 +113,9 @@ mod tests {
         let wanted = load(all.into_iter().map(Item::encode).collect());
         let cached = load(items(&wanted, &[Id::from_u128(1)].into()));
         let shards = (0..RouteCertificate::SHARDS).filter_map(|shard| cached.certificates(shard));
-        shards.flat_map(|shard| shard.iter().map(|one| one.host.clone())).collect()
+        let all = Vec::from_iter(shards.flat_map(|shard| shard.iter()));
+        assert_eq!(all.len(), routes.len());
+        all.iter().filter(|one| !one.pem.0.is_empty()).map(|one| one.host.clone()).collect()
     }
 
     #[test]

@@ -13,7 +13,7 @@ use crate::telemetry::traffic::Traffic;
 use crate::testing::{FakeMesh, FakeRun, free_port};
 
 const TARGET: u16 = 8080;
-const NODE: u128 = 1;
+pub(super) const NODE: u128 = 1;
 /// Tasks from this number on run elsewhere.
 pub(super) const FAR: u128 = 100;
 

@@ -84,7 +84,10 @@ fn install(cluster: &Cluster) -> Result<()> {
 
 /// Deploys the sample with a health check, and with a route in place of its published port.
 fn deploy(cluster: &Cluster, tag: &str, password_file: Option<&str>) -> Result<Finished> {
-    let route = password_file.map_or(json!(HOST), |file| json!({"host": HOST, "basic_auth": file}));
+    let mut route = json!({"host": HOST, "tls": "off"});
+    if let Some(file) = password_file {
+        route["basic_auth"] = json!(file);
+    }
     let (manager, health) = (&cluster.swarm["m1"], health_check("/"));
     let registry = &cluster.registry;
     let overrides = format!(

@@ -255,7 +255,7 @@ pub(super) fn health_check(path: &str) -> Value {
 }
 
 fn routes(cluster: &Cluster, number: u32, Routes(protection, path): Routes) -> Result<Value> {
-    let mut route = json!({"host": HOST, "path": path});
+    let mut route = json!({"host": HOST, "path": path, "tls": "off"});
     match protection {
         None => {}
         Some(Protection::Addresses) => route["allow_from"] = json!([OFFICE]),

@@ -15,8 +15,8 @@ use std::fmt;
 use std::time::Duration;
 
 use skep_api::{
-    Assignment, AssignmentItem, Assignments, AssignmentsKind, FileSource, Id, Node, Secret,
-    Service, Task, TaskState, TaskStatus, Time, format_duration,
+    Assignment, AssignmentItem, Assignments, AssignmentsKind, FileSource, Id, Node,
+    RouteCertificate, Secret, Service, Task, TaskState, TaskStatus, Time, format_duration,
 };
 
 use super::{Affected, WantedSet, is_standby};
@@ -117,7 +117,7 @@ impl WantedSet {
         }
     }
 
-    /// Drops the offline secrets and certificates that have expired.
+    /// Drops the offline secrets and certificates' keys that have expired.
     pub fn return_secrets(&mut self, now: Time) {
         if let Some(heard_at) = self.recalled {
             let mut offline = self.offline_secrets(self.tasks(), now.since(heard_at));
@@ -127,11 +127,14 @@ impl WantedSet {
             let routes = services.iter().filter_map(|service| self.routes.get(service));
             let hosts = routes.flat_map(|routes| &routes.routes).map(|route| &route.host);
             let hosts = BTreeSet::from_iter(hosts);
-            for shard in self.certificates.values_mut() {
-                if shard.iter().any(|one| !hosts.contains(&one.host)) {
-                    *shard =
-                        shard.iter().filter(|one| hosts.contains(&one.host)).cloned().collect();
-                }
+            let is_expired =
+                |one: &RouteCertificate| !one.pem.0.is_empty() && !hosts.contains(&one.host);
+            for shard in self.certificates.values_mut().filter(|it| it.iter().any(is_expired)) {
+                let keep = |one: &RouteCertificate| match is_expired(one) {
+                    true => one.without_key(),
+                    false => one.clone(),
+                };
+                *shard = shard.iter().map(keep).collect();
             }
         }
     }

@@ -2,7 +2,10 @@
 
 use http_body_util::BodyExt;
 use hyper::Request;
-use skep_api::{AssignmentItem, AssignmentKey, NodeExtension, SecretBytes};
+use skep_api::{
+    AssignmentItem, AssignmentKey, Assignments, AssignmentsKind, CertificateSource, Item,
+    NodeExtension, RouteCertificate, SecretBytes, Time,
+};
 
 use super::tests::{Site, routes, tasks};
 use super::*;
@@ -102,8 +105,70 @@ async fn no_spelling_of_a_path_gets_around_its_rate_limit_or_maintenance() {
 }
 
 #[tokio::test]
+async fn a_password_or_a_public_certificate_is_never_used_in_plaintext() {
+    let label = r#"[{"host": "a.test", "basic_auth": "users"}, {"host": "b.test", "tls": "acme"},
+        {"host": "c.test", "tls": {"secret": "missing"}}, {"host": "d.test", "tls": "off"},
+        {"host": "d.test/admin", "basic_auth": "users"}, "e.test"]"#;
+    let site = Site::new(&[("web", label)]);
+    let cases = [
+        ("GET a.test/x", "308\n|location: https://a.test/x|!www-authenticate"),
+        ("GET https://a.test/x", "does not have the route's passwords"),
+        ("GET b.test/", "308\n"),
+        ("GET c.test/", "308\n"),
+        ("GET d.test/admin", "does not have the route's passwords"),
+        ("GET e.test/", "200\n"),
+    ];
+    check(&site, &cases).await;
+
+    let ports = RoutePorts { http: 80, https: 0 };
+    let behind_proxy = Router { ports, ..Router::default() };
+    let entries = Vec::from_iter(site.world.publisher.router().table.read().entries().cloned());
+    entries.into_iter().for_each(|entry| behind_proxy.table.write().insert(entry));
+    behind_proxy.certificates.update(&WantedSet::default());
+    for (is_proxied, is_https, status) in
+        [(false, false, 403), (true, false, 308), (true, true, 200)]
+    {
+        let request = Request::get("/").header("host", "b.test").body(empty()).unwrap();
+        let source = Source { addr: ([192, 0, 2, 1], 1).into(), is_https, is_proxied };
+        assert_eq!(behind_proxy.respond(request, source).await.status(), status);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_offline_node_remembers_which_hosts_need_https() {
+    let node = Id::from_u128(crate::ingress::tests::NODE);
+    let certificate = |host: &str, source| {
+        let mut certificate = RouteCertificate::default();
+        (certificate.host, certificate.source) = (host.to_owned(), source);
+        certificate.pem.0 = "a key".to_owned();
+        certificate
+    };
+    let all = Item::certificates([
+        certificate("a.test", CertificateSource::Acme(String::new())),
+        certificate("b.test", CertificateSource::Local),
+    ]);
+    let mut set = Vec::from_iter(all.into_iter().map(Item::encode));
+    set.extend([routes(1, "a.test,b.test,unknown.test"), tasks(1, &[1])]);
+    let (mut online, now) = (WantedSet::default(), Time::default());
+    online.apply(Assignments { kind: AssignmentsKind::Complete, set, remove: Vec::new() });
+    let mut cached = online.keep(now, now, |_| None);
+    cached.items.extend(crate::certificates::offline::items(&online, &[].into()));
+
+    let mut site = Site::new(&[]);
+    site.world.join(1).member().serve_http(FakeRun::says("web"));
+    site.wanted.recall(cached, node);
+    site.wanted.return_secrets(now);
+    site.world.publisher.update_routes(&site.wanted);
+    let cases =
+        [("GET a.test/", "308\n"), ("GET b.test/", "200\n"), ("GET unknown.test/", "503\n")];
+    check(&site, &cases).await;
+    assert!(site.world.publisher.router().certificates.key("a.test").is_none());
+}
+
+#[tokio::test]
 async fn passwords_follow_their_secret_and_no_request_passes_without_it() {
-    let label = r#"{"host": "a.test", "basic_auth": {"secret": "users", "realm": "Staff"}}"#;
+    let label =
+        r#"{"host": "a.test", "basic_auth": {"secret": "users", "realm": "Staff"}, "tls": "off"}"#;
     let version = |id: u128, hash: &str| {
         let mut item = ServiceRoutes::new(Id::from_u128(1), RouteSpec::parse_list(label).unwrap());
         item.password_files.insert("users".to_owned(), Id::from_u128(id));

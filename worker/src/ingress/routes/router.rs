@@ -6,7 +6,8 @@
 //! | for the web UI's host | from the managers; 308 to HTTPS if it is plain HTTP |
 //! | matches no route | 404; under the tenant domain, with the page for expired demos |
 //! | for a host of `redirect_from` | 308 to the route's host |
-//! | plain HTTP, and the host has an ACME or secret certificate | 308 to HTTPS |
+//! | plain HTTP, and the route has a password or an ACME or secret certificate | 308 to HTTPS, or 403 without that port |
+//! | plain HTTP, and an offline node does not know the certificate's source | 503 |
 //! | a server could take its path for that of another, protected route | 400 |
 //! | the route has options | see [`super::options`] |
 //! | fetches exactly the prefix that is stripped | 308 to the prefix with a slash |
@@ -104,8 +105,8 @@ impl Router {
             };
             let outcome = if found.spec.redirect_to.is_some() {
                 break self.redirect_host(found, &request, source);
-            } else if self.must_redirect(&found.spec, &found.spec.host, source) {
-                break self.redirect(&host, request.uri(), source);
+            } else if let Some(response) = self.refuse_plaintext(found, &host, &request, source) {
+                break response;
             } else if is_ambiguous {
                 let text = "this path could be mistaken for that of a protected route\n";
                 break own_response(StatusCode::BAD_REQUEST, text);
@@ -187,7 +188,8 @@ impl Router {
         source: Source,
     ) -> Response<ResponseBody> {
         let host = entry.spec.redirect_to.as_deref().unwrap_or_default();
-        let response = if self.must_redirect(&entry.spec, host, source) {
+        let needs_https = self.needs_https(&entry.spec, host, source) == Some(true);
+        let response = if needs_https && self.ports.https != 0 {
             self.redirect(host, request.uri(), source)
         } else {
             let authority = request.headers().get(HOST).and_then(|value| value.to_str().ok());
@@ -201,11 +203,45 @@ impl Router {
         }
     }
 
-    fn must_redirect(&self, route: &RouteSpec, host: &str, source: Source) -> bool {
-        route.tls != RouteTls::Off
-            && !source.is_https
-            && self.ports.https != 0
-            && self.certificates.redirects(host)
+    /// The response to a plain HTTP request that the route must not serve.
+    fn refuse_plaintext(
+        &self,
+        entry: &Entry,
+        host: &str,
+        request: &Request<HttpBody>,
+        source: Source,
+    ) -> Option<Response<ResponseBody>> {
+        Some(match self.needs_https(&entry.spec, &entry.spec.host, source) {
+            Some(false) => return None,
+            Some(true) if self.ports.https != 0 || source.is_proxied => {
+                self.redirect(host, request.uri(), source)
+            }
+            Some(true) => own_response(
+                StatusCode::FORBIDDEN,
+                "this route needs HTTPS, and this node has no HTTPS port; use a trusted proxy \
+                 that ends TLS, or give the route `tls: off`\n",
+            ),
+            None => own_response(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "this node must reach a manager to learn whether the route needs HTTPS\n",
+            ),
+        })
+    }
+
+    /// Whether a request must be repeated over HTTPS; `None` if only the managers can tell.
+    fn needs_https(&self, route: &RouteSpec, host: &str, source: Source) -> Option<bool> {
+        match route.tls {
+            _ if source.is_https => return Some(false),
+            RouteTls::Off => return Some(false),
+            RouteTls::Acme | RouteTls::Secret(_) => return Some(true),
+            RouteTls::Auto | RouteTls::Local => {}
+        }
+        match self.certificates.redirects(host) {
+            Some(true) => Some(true),
+            Some(false) if route.basic_auth.is_none() => Some(false),
+            _ if self.table.read().has_tls_off(route) => Some(false),
+            _ => route.basic_auth.is_some().then_some(true),
+        }
     }
 
     fn redirect(&self, host: &str, uri: &Uri, source: Source) -> Response<ResponseBody> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use hyper::HeaderMap;
-use skep_api::{Id, OrderBy, RouteSpec, Service};
+use skep_api::{Id, OrderBy, RouteSpec, RouteTls, Service};
 
 use super::metrics::RouteMeter;
 use super::options::Options;
@@ -68,6 +68,12 @@ impl Table {
 
     pub(super) fn entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
         self.hosts.values().flat_map(HashMap::values).flat_map(|group| &group.entries)
+    }
+
+    /// Whether a route of the same host has `tls: off`, which decides for all of them.
+    pub(super) fn has_tls_off(&self, route: &RouteSpec) -> bool {
+        let groups = self.hosts.get(key(route)).into_iter().flat_map(HashMap::values);
+        groups.flat_map(|group| &group.entries).any(|entry| entry.spec.tls == RouteTls::Off)
     }
 
     /// The longest matching prefix of the exact host, or else of its wildcard.

@@ -14,7 +14,7 @@ use crate::testing::FakeRun;
 
 pub(super) struct Site {
     pub(super) world: World,
-    wanted: WantedSet,
+    pub(super) wanted: WantedSet,
 }
 
 pub(super) fn tasks(service: u128, tasks: &[u128]) -> AssignmentItem {
