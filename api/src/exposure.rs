@@ -1,5 +1,5 @@
-//! The service option `expose_files`, which names the components of a Spin app that may read
-//! secrets and configs as files.
+//! The service option `expose_files`, which names the components of a Spin app that may open
+//! secrets, configs and mounts.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,14 +11,16 @@ use crate::{App, Error, Result, excerpt};
 pub struct FileExposure {
     /// The component's ID in the app's manifest.
     pub component: String,
-    /// The absolute path of one secret or config. Without a path, the component sees the secrets
-    /// and configs that it would see if it had no files of its own.
+    /// The absolute path of one secret, config or mount. Without a path, the component sees all
+    /// that it would see if it had no files of its own.
     pub path: Option<String>,
 }
 
 impl FileExposure {
     /// The service label of the option.
     pub const LABEL: &'static str = "skep.expose_files";
+    /// The mount that a service need not declare.
+    pub const SCRATCH_DIR: &'static str = "/tmp";
 
     /// Parses the label's value, whose entries are separated by commas.
     pub fn parse_list(text: &str) -> Result<Vec<Self>> {
@@ -26,7 +28,7 @@ impl FileExposure {
     }
 
     /// Refuses an entry that names no component of `app`, or a path outside `paths`, the targets of
-    /// the service's secrets and configs.
+    /// the service's secrets, configs and mounts.
     pub fn check(&self, app: &App, paths: &[&str]) -> Result<()> {
         let label = Self::LABEL;
         if app.components.iter().all(|component| component.id != self.component) {
@@ -36,10 +38,10 @@ impl FileExposure {
             let message = format!("label {label}: `{component}` is not a component of the app");
             return Err(Error::invalid(message).hint(format!("use one of {}", ids.join(", "))));
         }
-        match self.path.as_deref().filter(|path| !paths.contains(path)) {
+        match self.path.as_deref().filter(|path| !paths.contains(path) && *path != Self::SCRATCH_DIR) {
             None => Ok(()),
             Some(path) => Err(Error::invalid(format!(
-                "label {label}: `{}` is not the target of one of the service's secrets or configs",
+                "label {label}: `{}` is not the target of one of the service's secrets, configs or mounts",
                 excerpt(path)
             ))
             .hint("use the path that the task sees, such as `/run/secrets/key`")),

@@ -136,8 +136,8 @@ pub(super) const TABLE: &[ServiceOption] = &[
         name: "expose_files",
         kind: Kind::List(|value| crate::FileExposure::parse_list(value).map(drop)),
         example: r#"["admin", "site:/config.json"]"#,
-        help: "The components of a Spin app that read secrets and configs as files although they \
-               have `files` of their own, as `COMPONENT`, or as `COMPONENT:PATH` for one file. See \
+        help: "The components of a Spin app that see secrets, configs and mounts although they \
+               have `files` of their own, as `COMPONENT`, or as `COMPONENT:PATH` for one. See \
                [What a component sees](start/coming-from-spin.md#what-a-component-sees).",
         change: OptionChange::ReplacesTasks,
         ..ROW

@@ -61,6 +61,8 @@ pub(crate) struct Task {
     pub(crate) files: Arc<[PlanFile]>,
     /// Set by the HTTP trigger, and shared by the views of an app's components.
     pub(crate) app_handler: Arc<OnceLock<Weak<dyn AppHandler>>>,
+    /// In a component's view, the tree of the whole task, which has the volume for blobs.
+    pub(crate) whole_tree: Option<Arc<Tree>>,
     /// In a component's view, the component's settings and permissions.
     pub(crate) scope: Option<Arc<Scope>>,
     pub(crate) streams: Streams,
@@ -126,6 +128,7 @@ impl Task {
             extension,
             files: plan.files.into(),
             app_handler: Arc::default(),
+            whole_tree: None,
             scope: None,
             listeners: Arc::default(),
         };
@@ -144,8 +147,9 @@ impl Task {
         view.env.retain(|(name, _)| !scope.hidden.env.contains(name));
         let is_unset = |(name, _): &(String, _)| !self.env.iter().any(|(set, _)| set == name);
         view.env.extend(scope.environment.clone().into_iter().filter(is_unset));
-        let tree = view.tree.without_files(&scope.hidden.files);
+        let tree = view.tree.without(&scope.hidden.files, &scope.hidden.mounts);
         view.tree = Arc::new(tree.with_image_files(&scope.id, files));
+        view.whole_tree = Some(self.tree.clone());
         view.network = scope.egress.clone();
         view.scope = Some(scope);
         view

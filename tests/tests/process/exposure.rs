@@ -1,4 +1,4 @@
-//! The secrets and configs that each component of a Spin app sees, and the warnings of a deploy.
+//! The secrets, configs and mounts that each component of a Spin app sees, and the warnings of a deploy.
 
 use std::fs;
 
@@ -19,10 +19,12 @@ fn push_app(registry: &Registry, reader: &str) -> Result<String> {
         let route = if id == reader { "/...".to_owned() } else { format!("/{id}/...") };
         json!({"trigger_type": "http", "trigger_config": {"component": id, "route": route}})
     };
+    let count = json!({"component": "api", "route": "/count/..."});
+    let count = json!({"trigger_type": "http", "trigger_config": count});
     let app = json!({
         "spin_lock_version": 1,
         "variables": {"api_key": {"secret": true}, "currency": {}},
-        "triggers": [trigger("api"), trigger("plain"), trigger("site")],
+        "triggers": [trigger("api"), trigger("plain"), trigger("site"), count],
         "components": [
             {"id": "api", "source": code, "config": {"all": "{{ api_key }} {{ currency }}"}},
             {"id": "plain", "source": code},
@@ -46,12 +48,14 @@ fn write_stack(daemon: &Daemon, image: &str, port: u16, exposed: &Value) -> Resu
         "services": {"web": {
             "image": image,
             "ports": [format!("{port}:80")],
+            "volumes": ["data:/data"],
             "environment": {"SPIN_VARIABLE_CURRENCY": "EUR"},
             "secrets": [{"source": "key", "target": PATHS[0]}, "other"],
             "configs": [{"source": "db", "target": PATHS[1]}, {"source": "site", "target": PATHS[3]}],
             "deploy": {"update_config": {"monitor": "1ms"}},
             "x-skep": {"expose_files": exposed},
         }},
+        "volumes": {"data": {}},
         "secrets": {"key": content, "other": content},
         "configs": {"db": {"file": "template", "template_driver": "golang"}, "site": content},
     });
@@ -100,6 +104,31 @@ fn a_component_sees_only_the_files_that_it_was_given() -> Result<()> {
     let run =
         |line: &str| daemon.run(daemon.client().current_dir(daemon.dir()).args(line.split(' ')));
     check_app(&daemon, &Registry::start(Access::Open)?, &run)
+}
+
+#[test]
+fn a_component_with_files_sees_no_volume_and_has_its_own_tmp() -> Result<()> {
+    let (daemon, registry) = (Daemon::start_swarm()?, Registry::start(Access::Open)?);
+    let (image, port) = (push_app(&registry, "site")?, free_port()?);
+    let deploy = ["stack", "deploy", "-c", "app.yml", "ann"];
+    for (exposed, expected) in [
+        (json!([]), [404, 404]),
+        (json!(["site:/data"]), [200, 404]),
+        (json!(["site"]), [200, 200]),
+    ] {
+        write_stack(&daemon, &image, port, &exposed)?;
+        daemon.run(daemon.client().current_dir(daemon.dir()).args(deploy))?.ok()?;
+        for (path, status) in ["/data/count", "/tmp/count"].into_iter().zip(expected) {
+            let write = if path == "/tmp/count" { "/count" } else { "/count/data" };
+            wait_for(write, || http::get(port, write), |written| written.status == 200)?;
+            assert_eq!(
+                http::get(port, &format!("/read{path}"))?.status,
+                status,
+                "{exposed} {path}"
+            );
+        }
+    }
+    Ok(())
 }
 
 #[test]

@@ -238,7 +238,7 @@ impl Container {
 fn blobs_of(task: &Task) -> BlobResult<Arc<dyn Blobs>> {
     match task.extension.grant.blobs {
         Some(_) => task.extension.blobs.clone().ok_or_else(|| "the bucket is not open".to_owned()),
-        None => Ok(Arc::new(Volume::of(&task.tree)?)),
+        None => Ok(Arc::new(Volume::of(task.whole_tree.as_ref().unwrap_or(&task.tree))?)),
     }
 }
 

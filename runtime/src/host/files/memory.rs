@@ -30,7 +30,10 @@ const FILE_MAX: u64 = i64::MAX as u64;
 const ROOT: u64 = 0;
 
 /// A file system in memory.
-pub(crate) struct MemoryFs(Mutex<State>);
+pub(crate) struct MemoryFs {
+    state: Arc<Mutex<State>>,
+    root: u64,
+}
 
 /// An open file or directory, which it keeps alive.
 pub(crate) struct Open {
@@ -59,6 +62,8 @@ struct State {
     /// Follows `used` once the task has started.
     node_charge: Option<Charge>,
     next: u64,
+    /// How many file systems share this state.
+    roots: usize,
     inodes: BTreeMap<u64, Box<Inode>>,
 }
 
@@ -82,13 +87,19 @@ impl MemoryFs {
     pub(crate) fn new(size: Bytes) -> Arc<Self> {
         let root = Inode::new(Content::Directory { parent: ROOT, entries: BTreeMap::new() });
         let inodes = map_of([(ROOT, Box::new(root))]);
-        Arc::new(Self(Mutex::new(State {
-            limit: size.0,
-            used: 0,
-            node_charge: None,
-            next: ROOT + 1,
-            inodes,
-        })))
+        let state =
+            State { limit: size.0, used: 0, node_charge: None, next: ROOT + 1, roots: 1, inodes };
+        Arc::new(Self { state: Arc::new(Mutex::new(state)), root: ROOT })
+    }
+
+    /// An empty file system that shares this one's limit. No path leads from one to the other.
+    pub(super) fn sibling(&self) -> Arc<Self> {
+        let mut state = self.lock();
+        let root = state.next;
+        (state.next, state.roots) = (root + 1, state.roots + 1);
+        let directory = Content::Directory { parent: root, entries: BTreeMap::new() };
+        state.inodes.insert(root, Box::new(Inode::new(directory)));
+        Arc::new(Self { state: self.state.clone(), root })
     }
 
     /// Counts its content against the node's memory from now on.
@@ -109,17 +120,19 @@ impl MemoryFs {
         Box::new(move || fs.lock().limit -= bytes)
     }
 
+    /// Whether it and its siblings are empty.
     pub(super) fn is_empty(&self) -> bool {
-        self.lock().inodes.len() == 1
+        let state = self.lock();
+        state.inodes.len() == state.roots
     }
 
     /// Opens the root.
     pub(crate) fn root(self: &Arc<Self>) -> Arc<Open> {
-        self.lock().opened(self, ROOT)
+        self.lock().opened(self, self.root)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
+        self.state.lock()
     }
 }
 
@@ -392,7 +405,7 @@ impl State {
     fn is_within(&self, mut inode: u64, ancestor: u64) -> bool {
         while inode != ancestor {
             match self.inode(inode).content {
-                Content::Directory { parent, .. } if inode != ROOT => inode = parent,
+                Content::Directory { parent, .. } if inode != parent => inode = parent,
                 _ => return false,
             }
         }

@@ -1,7 +1,9 @@
 //! The layout of a task's files: read-only files, their parent directories, and the mounts.
 
+mod hide;
+
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -77,7 +79,8 @@ pub(crate) enum MountSource {
 pub(crate) struct Directory {
     pub(crate) entries: BTreeMap<String, Node>,
     mount: Option<usize>,
-    is_working_directory: bool,
+    /// Whether it exists even if it is empty, as the working directory does.
+    stays: bool,
 }
 
 #[derive(Clone)]
@@ -120,7 +123,7 @@ impl Tree {
             _image: None,
             layer: None,
         };
-        tree.directory(&components(cwd)?, cwd)?.is_working_directory = true;
+        tree.directory(&components(cwd)?, cwd)?.stays = true;
         for dir in dirs {
             let path = dir.path.clone();
             if let PlanDirSource::HostDir(_, space) = &dir.source
@@ -215,14 +218,6 @@ impl Tree {
             self._image = files.cloned();
         }
         self
-    }
-
-    /// The same tree without the files at these indices of the plan, and without the directories
-    /// that only led to them.
-    pub(crate) fn without_files(&self, hidden: &BTreeSet<usize>) -> Self {
-        let mut tree = self.clone();
-        tree.root.remove_files(hidden);
-        tree
     }
 
     /// Gives each virtual directory inside a mount a real one, so that the task can write next to
@@ -366,16 +361,6 @@ impl Directory {
         let source = MountSource::Overlay(Overlay::new(layer.clone(), at, lower, covered));
         Mount { source, read_only: true, is_image: true }
     }
-
-    fn remove_files(&mut self, hidden: &BTreeSet<usize>) {
-        self.entries.retain(|_, node| match node {
-            Node::File(file) => !hidden.contains(&(file.number as usize)),
-            Node::Directory(inner) => {
-                inner.remove_files(hidden);
-                !inner.entries.is_empty() || inner.mount.is_some() || inner.is_working_directory
-            }
-        });
-    }
 }
 
 impl Mount {
@@ -423,16 +408,16 @@ pub(super) fn components(path: &str) -> Result<Vec<&str>, StartError> {
 mod tests {
     use super::*;
 
-    fn file(path: &str) -> PlanFile {
+    pub(super) fn file(path: &str) -> PlanFile {
         PlanFile { path: path.into(), mode: 0o444, data: FileData::Public(Arc::default()) }
     }
 
-    fn memory(path: &str) -> PlanDir {
+    pub(super) fn memory(path: &str) -> PlanDir {
         let source = PlanDirSource::Memory(skep_api::Bytes(0));
         PlanDir { path: path.into(), source, read_only: false }
     }
 
-    fn show(tree: &Tree, path: &str) -> String {
+    pub(super) fn show(tree: &Tree, path: &str) -> String {
         let path: Vec<_> = components(path).unwrap().into_iter().map(str::to_owned).collect();
         let place = |place: MountPath| format!("{}:{}", place.mount, place.path.join("/"));
         match tree.find(&path) {
@@ -466,22 +451,6 @@ mod tests {
             ("/tmp", "2:"),
             ("/run/secrets/key", "file 1"),
             ("/run/other", "missing"),
-        ] {
-            assert_eq!(show(&tree, path), found, "{path}");
-        }
-    }
-
-    #[test]
-    fn hidden_files_leave_no_directory_behind() {
-        let files = ["/run/secrets/key", "/app/key", "/data/key", "/etc/key", "/etc/kept"];
-        let tree = Tree::new(files.map(file).into(), vec![memory("/data")], "/app").unwrap();
-        let tree = tree.without_files(&[0, 1, 2, 3].into());
-        for (path, found) in [
-            ("/", "[app data etc] "),
-            ("/run/secrets/key", "missing"),
-            ("/app", "[] "),
-            ("/data/key", "0:key"),
-            ("/etc", "[kept] "),
         ] {
             assert_eq!(show(&tree, path), found, "{path}");
         }

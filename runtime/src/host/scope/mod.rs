@@ -36,7 +36,8 @@ impl Scope {
         plan: &Plan,
         extension: &PlanExtension,
     ) -> Result<Vec<Arc<Self>>> {
-        let visibility = Visibility::new(app, &plan.files, &plan.grant.env, extension)?;
+        let mounts = Vec::from_iter(plan.dirs.iter().map(|dir| dir.path.as_str()));
+        let visibility = Visibility::new(app, &plan.files, &mounts, &plan.grant.env, extension)?;
         let service = Variables { env: &plan.grant.env, files: &plan.files };
         let mut templates = Templates { app, service, bytes: 0 };
         let scopes = app.components.iter().enumerate().map(|(index, component)| {

@@ -1,4 +1,4 @@
-//! Decides which secrets, configs and environment variables a component of an app sees.
+//! Decides which secrets, configs, mounts and environment variables a component of an app sees.
 //!
 //! For a secret or config, the first matching row applies:
 //!
@@ -11,6 +11,9 @@
 //! | It is a template with an input that is meant for other components | no |
 //! | It is an input of templates that set variables | if the component reads one of them |
 //! | Otherwise | yes |
+//!
+//! A mount, including `/tmp`, is hidden from a component that has files of its own, unless
+//! `expose_files` names the component alone or with that path.
 //!
 //! An environment variable that sets a variable is visible if the component reads that variable,
 //! or lists the name in its own `environment`.
@@ -28,6 +31,8 @@ use crate::{PlanExtension, PlanFile};
 pub(crate) struct Hidden {
     /// Indices of files.
     pub(crate) files: BTreeSet<usize>,
+    /// Paths of mounts.
+    pub(crate) mounts: BTreeSet<String>,
     /// Names of environment variables.
     pub(crate) env: BTreeSet<String>,
 }
@@ -36,6 +41,7 @@ pub(crate) struct Hidden {
 pub(super) struct Visibility<'a> {
     app: &'a App,
     files: &'a [PlanFile],
+    mounts: &'a [&'a str],
     env: &'a [(String, String)],
     extension: &'a PlanExtension,
     readers: BTreeMap<String, BTreeSet<usize>>,
@@ -46,12 +52,14 @@ impl<'a> Visibility<'a> {
     pub(super) fn new(
         app: &'a App,
         files: &'a [PlanFile],
+        mounts: &'a [&'a str],
         env: &'a [(String, String)],
         extension: &'a PlanExtension,
     ) -> Result<Self> {
-        let paths: Vec<_> = files.iter().map(|file| file.path.as_str()).collect();
+        let paths: Vec<_> =
+            files.iter().map(|file| file.path.as_str()).chain(mounts.iter().copied()).collect();
         extension.grant.exposed_files.iter().try_for_each(|entry| entry.check(app, &paths))?;
-        Ok(Self { app, files, env, extension, readers: app.variable_readers() })
+        Ok(Self { app, files, mounts, env, extension, readers: app.variable_readers() })
     }
 
     pub(super) fn hidden_from(&self, index: usize) -> Hidden {
@@ -69,7 +77,14 @@ impl<'a> Visibility<'a> {
         let env = self.env.iter().map(|(name, _)| name).filter(|name| {
             self.reads(index, name) == Some(false) && !component.environment.contains_key(*name)
         });
-        Hidden { files: files.map(|(number, _)| number).collect(), env: env.cloned().collect() }
+        let mounts =
+            self.mounts.iter().filter(|path| !sees_files && !exposed.contains(&Some(**path)));
+        let mounts = mounts.map(|path| (*path).to_owned()).collect();
+        Hidden {
+            files: files.map(|(number, _)| number).collect(),
+            mounts,
+            env: env.cloned().collect(),
+        }
     }
 
     /// For each file, whether the app's variables permit the component to see it.
@@ -158,22 +173,26 @@ mod tests {
             (6, TemplateInputs { files: [7].into(), env: [0].into() }),
         ]
         .into();
-        let hidden = Visibility::new(&app(), &files, &env, &extension)?.hidden_from(component);
+        let mounts = ["/data", "/tmp"];
+        let hidden =
+            Visibility::new(&app(), &files, &mounts, &env, &extension)?.hidden_from(component);
         let paths = PATHS.iter().enumerate().filter(|(index, _)| !hidden.files.contains(index));
         let names = names.into_iter().filter(|name| !hidden.env.contains(*name));
-        Ok(paths.map(|(_, path)| *path).chain(names).collect::<Vec<_>>().join(" "))
+        let mounts = mounts.into_iter().filter(|path| !hidden.mounts.contains(*path));
+        Ok(paths.map(|(_, path)| *path).chain(mounts).chain(names).collect::<Vec<_>>().join(" "))
     }
 
     #[test]
     fn a_component_sees_only_what_it_was_given() {
         let of_api = "/run/secrets/key /etc/SPIN_VARIABLE_KEY /url /run/secrets/password \
-                      /with-key /with-env /plain SPIN_VARIABLE_URL URL MODE";
+                      /with-key /with-env /plain /data /tmp SPIN_VARIABLE_URL URL MODE";
         for (component, option, expected) in [
             (0, "", of_api),
-            (1, "", "/plain URL MODE"),
+            (1, "", "/plain /data /tmp URL MODE"),
             (2, "", "MODE"),
             (2, "api,proxy:/plain", "MODE"),
-            (2, "site", "/plain MODE"),
+            (2, "site", "/plain /data /tmp MODE"),
+            (2, "site:/data", "/data MODE"),
             (2, "site:/with-env", "/with-env MODE"),
         ] {
             assert_eq!(visible(component, option).as_deref(), Ok(expected), "{component} {option}");

@@ -4,9 +4,9 @@
 //! |---|---|
 //! | `expose_files` names a component or a path that does not exist | refused |
 //! | `expose_files` is set, and the image is not a Spin app | warning |
-//! | A volume, or a secret that a component sees, lies among the component's files | warning |
+//! | A volume or a secret that a component sees lies among the component's files | warning |
 //! | So does a templated config that includes a secret | warning |
-//! | No component of a Spin app can read a secret or config | warning |
+//! | No component of a Spin app can read a secret, config or volume | warning |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -99,7 +99,9 @@ pub fn check_exposure_with_templates(
     let targets = Targets { templates, ..Targets::of(spec) };
     let mut warnings = match app {
         Some(app) => {
-            let paths: Vec<_> = targets.files().collect();
+            let mounts = spec.task.component.mounts.iter();
+            let mounts = Vec::from_iter(mounts.filter_map(|it| path::mount_point(&it.target).ok()));
+            let paths: Vec<_> = targets.files().chain(mounts.iter().map(String::as_str)).collect();
             exposed.iter().try_for_each(|entry| entry.check(app, &paths))?;
             app_warnings(spec, app, &targets, &exposed, enclosing)
         }
@@ -136,12 +138,18 @@ fn app_warnings(
         entries.any(|entry| entry.path.as_deref() == Some(path))
             || (is_permitted && (is_named || component.files.is_empty()))
     };
+    let sees_mount = move |index: usize, path: &str| {
+        let component = &app.components[index];
+        let mut entries = exposed.iter().filter(|entry| entry.component == component.id);
+        component.files.is_empty() || entries.any(|it| it.path.as_ref().is_none_or(|it| it == path))
+    };
     let components = app.components.iter().enumerate();
     let with_files = components.filter(|(_, component)| !component.files.is_empty());
     let served = with_files.flat_map(|(index, component)| {
         let owner = format!("component `{}`", shown(&component.id));
         let secrets = targets.confidential().filter(move |(_, path)| sees(index, path));
-        let placed = targets.mounts().chain(secrets);
+        let placed =
+            targets.mounts().filter(move |(_, path)| sees_mount(index, path)).chain(secrets);
         placed.filter_map(move |(kind, path)| {
             Some(served_warning(kind, path, &enclosing(index, path)?, &owner))
         })
@@ -167,7 +175,19 @@ fn app_warnings(
              `expose_files`."
         )
     });
-    served.chain(unread).take(WARNINGS_MAX + 1).collect()
+    let unseen = targets.volumes.iter().filter(|path| {
+        !app.components.is_empty()
+            && *path != skep_api::BLOBS_DIRECTORY
+            && !(0..app.components.len()).any(|index| sees_mount(index, path))
+    });
+    let unseen = unseen.map(|path| {
+        let path = shown(path);
+        format!(
+            "no component can open the volume at `{path}`, because each has files of its own. If \
+             one needs it, add `COMPONENT:{path}` to the option `expose_files`."
+        )
+    });
+    served.chain(unread).chain(unseen).take(WARNINGS_MAX + 1).collect()
 }
 
 /// The components that read the variable which the file at `path` sets, if it sets one.
@@ -265,9 +285,16 @@ mod tests {
             (None, "key", "/data", "site", &["has no effect"]),
             (Some(&app), "/srv/key", "/data", "site", &[]),
             (Some(&app), "/srv/key", "/data", "api", &["files of component `api`"]),
-            (Some(&app), "/srv/key", "/data", "site:/srv/key", &["files of component `site`"]),
-            (Some(&app), "key", "/srv/data", "", &["component `api`", "component `site`"]),
-            (Some(&app), "other", "/data", "", &["add `COMPONENT:/run/secrets/other`"]),
+            (
+                Some(&app),
+                "/srv/key",
+                "/data",
+                "site:/srv/key,api:/data",
+                &["files of component `site`"],
+            ),
+            (Some(&app), "key", "/srv/data", "", &["add `COMPONENT:/srv/data`"]),
+            (Some(&app), "key", "/srv/data", "site:/srv/data,api:/tmp", &["component `site`"]),
+            (Some(&app), "other", "/data", "api:/data", &["add `COMPONENT:/run/secrets/other`"]),
             (Some(&app), "other", "/data", "api", &[]),
         ] {
             let warnings = check(app, secret, volume, option).expect("admitted");
