@@ -111,8 +111,9 @@ pub use write::admit::{
 };
 pub use write::admit::{CommandJob, CommandRequest, admit_command, admit_library, is_command_job};
 pub use write::admit::{
-    admit_abort_rollout, check_exposure, check_exposure_with_templates, may_expose_files,
-    secret_templates, subscriber_updates, subscription_warnings, updated_template_users,
+    admit_abort_rollout, admit_with_secret_variables, check_exposure,
+    check_exposure_with_templates, may_expose_files, secret_templates, subscriber_updates,
+    subscription_warnings, take_secret_variables, updated_template_users,
 };
 pub use write::decide::{
     Decision, PASS_CHANGES_MAX, RETURN_PERIODS, RotationProgress, UpdateReason, UpdateWait,

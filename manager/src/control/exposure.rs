@@ -1,16 +1,18 @@
 //! Opens a service's image to compare its files with the service's mounts, secrets and configs,
-//! and its MQTT topics with those of the previous image.
+//! its variables with the environment, and its MQTT topics with those of the previous image.
 
 use std::collections::BTreeMap;
 
-use skep_api::{ConfigSpec, Error, FileExposure, Result, ServiceSpec};
+use skep_api::{ConfigSpec, Error, FileExposure, IdGen, Result, SecretSpec, Service, ServiceSpec};
 use skep_images::Silent;
 use skep_manager_core::{
-    Change, View, check_exposure_with_templates, may_expose_files, secret_templates,
-    subscriber_updates, subscription_warnings,
+    Change, ServiceWrite, View, admit_update_service, admit_with_secret_variables,
+    check_exposure_with_templates, may_expose_files, secret_templates, subscriber_updates,
+    subscription_warnings, take_secret_variables,
 };
 
 use super::Inner;
+use super::image::Found;
 use crate::images::credentials;
 
 impl Inner {
@@ -49,6 +51,26 @@ impl Inner {
         Ok(warnings.into_iter().chain(unused).collect())
     }
 
+    /// Moves the secret variables of a pinned Spin app from `spec` to `found`. An edit that would
+    /// replace no task, such as scaling, leaves those that an earlier release has stored.
+    pub(super) async fn find_secret_variables(
+        &self,
+        spec: &mut ServiceSpec,
+        before: Option<&ServiceSpec>,
+        found: &mut Found,
+    ) -> Result<()> {
+        let component = &spec.task.component;
+        let is_unchanged = !found.is_deploy && before.is_some_and(|it| it.task == spec.task);
+        if is_unchanged || (component.env.is_empty() && component.configs.is_empty()) {
+            return Ok(());
+        }
+        self.pull_if_it_has_files(spec).await?;
+        let Some(app) = self.store.app(&component.image).await else { return Ok(()) };
+        let templates = secret_templates(&self.view(), spec, &found.configs);
+        found.secrets.extend(take_secret_variables(spec, &app, &templates)?);
+        Ok(())
+    }
+
     /// Warns of the MQTT queues that `changes` to `view` leave behind.
     pub(super) async fn check_subscriptions(&self, view: &View, changes: &[Change]) -> Vec<String> {
         let mut apps = BTreeMap::new();
@@ -82,6 +104,23 @@ impl Inner {
         }
         Ok(())
     }
+}
+
+/// Admits a write to a service at a version, with the secrets that were taken from its variables.
+pub(super) fn admit_write(
+    view: &View,
+    (service, version): (&Service, u64),
+    write: ServiceWrite,
+    secrets: &[SecretSpec],
+    ids: &mut IdGen,
+) -> Result<Vec<Change>> {
+    let ServiceWrite::Spec(spec) = write else {
+        return admit_update_service(view, service.id, version, write);
+    };
+    let update = |view: &View, spec, _: &mut IdGen| {
+        admit_update_service(view, service.id, version, ServiceWrite::Spec(Box::new(spec)))
+    };
+    admit_with_secret_variables(view, (&service.meta.stack, *spec), secrets, ids, &update)
 }
 
 /// Removes a static site's secrets and configs from the checks for Spin apps, and returns their warning.

@@ -123,6 +123,8 @@ pub(crate) struct Found {
     pub(crate) is_deploy: bool,
     /// The configs of that stack, which may not be stored yet.
     pub(crate) configs: Vec<skep_api::ConfigSpec>,
+    /// The values of secret variables, which the services now refer to as secrets.
+    pub(super) secrets: Vec<skep_api::SecretSpec>,
     /// An image that its registry refuses or no longer has.
     pub(super) lost: Option<(String, Error)>,
     /// Warnings for the user.

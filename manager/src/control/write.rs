@@ -10,14 +10,16 @@ use skep_manager_core::hosting::admit_stack_expiry;
 use skep_manager_core::{
     Action, Admitted, Change, Content, Key, Object, Occasion, Prune, ServiceWrite, StackRequest,
     Verb, View, admit_create_service, admit_owner, admit_ports, admit_put_image,
-    admit_remove_stack, admit_routes, admit_tenant_limits, admit_update_service, backup,
-    bind_external, closed_ports, conceal_names, excluded_imports_warning, missing_imports_warning,
-    node_label_warning, note_scoped_deed, revision, route_warnings, tenant_warnings,
-    unapplied_network_changes, updated_template_users, volume_warnings,
+    admit_remove_stack, admit_routes, admit_tenant_limits, admit_update_service,
+    admit_with_secret_variables, backup, bind_external, closed_ports, conceal_names,
+    excluded_imports_warning, missing_imports_warning, node_label_warning, note_scoped_deed,
+    revision, route_warnings, tenant_warnings, unapplied_network_changes, updated_template_users,
+    volume_warnings,
 };
 use skep_wire::pb;
 use tokio::sync::OwnedMutexGuard;
 
+use super::exposure::admit_write;
 use super::image::{Found, Lookup, check_imports};
 use super::image_defaults::Write;
 use super::losses::effects;
@@ -245,6 +247,8 @@ impl Inner {
                 .warnings
                 .extend(missing_imports_warning(spec, &self.images.missing_imports(image)));
         }
+        Box::pin(self.find_secret_variables(spec, had, found)).await?;
+        let image = &spec.task.component.image;
         found.warnings.extend(Box::pin(self.check_exposure(spec, &found.configs)).await?);
         if let Some(app) = Box::pin(self.store.app(image)).await {
             found.apps.insert(image.clone(), app);
@@ -282,11 +286,21 @@ impl Inner {
         admit_create_service(&self.view(), spec.clone(), &mut self.ids.lock())?;
         self.pin(lookup, &mut spec, None, &mut found).await?;
         found.hold(&self.group, &self.store).await?;
+        let stack = spec.labels.get(skep_api::STACK_LABEL).or(self.stack.as_ref());
+        let stack = stack.map_or("", String::as_str);
         let created = self
             .create(|view, ids| {
-                let mut admitted = admit_create_service(view, spec.clone(), ids)?;
-                found.complete(view, &*self.images, ids, &mut admitted.changes)?;
-                Ok(admitted)
+                let id = std::cell::Cell::new(Id::from_u128(0));
+                let create = |view: &View, spec, ids: &mut IdGen| {
+                    admit_create_service(view, spec, ids)
+                        .inspect(|it| id.set(it.id))
+                        .map(|it| it.changes)
+                };
+                let service = (stack, spec.clone());
+                let mut changes =
+                    admit_with_secret_variables(view, service, &found.secrets, ids, &create)?;
+                found.complete(view, &*self.images, ids, &mut changes)?;
+                Ok(Admitted { id: id.get(), changes })
             })
             .await?;
         if let Ok(id) = created.id.parse() {
@@ -329,13 +343,17 @@ impl Inner {
                 ServiceWrite::Spec(Box::new(spec))
             }
         };
-        let planned = admit_update_service(&view, id, request.version, write.clone())?;
+        let secrets = std::mem::take(&mut found.secrets);
+        let update = |view: &View, ids: &mut IdGen| {
+            admit_write(view, (before, request.version), write.clone(), &secrets, ids)
+        };
+        let planned = update(&view, &mut self.ids.lock())?;
         let queues = self.check_subscriptions(&view, &planned).await;
         if request.rollback {
             found = self.check_restored_images(planned).await?;
         }
         let admit = |view: &View, ids: &mut IdGen| -> Result<_> {
-            let mut changes = admit_update_service(view, id, request.version, write.clone())?;
+            let mut changes = update(view, ids)?;
             found.complete(view, &*self.images, ids, &mut changes)?;
             changes.extend(view.resubmission(id, &changes));
             let removals = effects(view, &changes, Occasion::Update);
@@ -372,8 +390,7 @@ impl Inner {
         // Admission does so too, but the warnings about routes must see the passwords.
         stack.keep_logins(&view);
         admit_stack(&view, stack.clone(), &mut self.ids.lock())?;
-        found.is_deploy = true;
-        found.configs.clone_from(&stack.configs);
+        (found.is_deploy, found.configs) = (true, stack.configs.clone());
         let (whole, scope) = (self.group.reader().view(), self.stack.as_deref());
         for spec in &mut stack.services {
             if let Some(warning) = revision::keep_own_build(&whole, scope, &stack.stack, spec) {
@@ -381,6 +398,7 @@ impl Inner {
             }
             self.pin(lookup, spec, view.service_named(&spec.name), &mut found).await?;
         }
+        stack.secrets.append(&mut found.secrets);
         found.warnings.extend(unapplied_network_changes(&view, &stack.stack, &stack.networks));
         found.warnings.extend(stack.replaced_content_warnings(&view));
         let now = self.group.reader().clock.now();

@@ -132,6 +132,47 @@ fn a_component_with_files_sees_no_volume_and_has_its_own_tmp() -> Result<()> {
 }
 
 #[test]
+fn a_secret_variable_reaches_the_app_but_no_spec_or_history() -> Result<()> {
+    let (daemon, registry) = (Daemon::start_swarm()?, Registry::start(Access::Open)?);
+    let flags = format!("--registries 127.0.0.1:{}", registry.port());
+    let ann = Tenant::create(&daemon, "ann", &flags, &[])?;
+    let (image, port) = (push_app(&registry, "api")?, free_port()?);
+    let admin =
+        |line: &str| daemon.run(daemon.client().current_dir(daemon.dir()).args(line.split(' ')));
+    let check = |service: &str, value: &str| {
+        let read = || http::get(port, "/read/run/secrets/API_KEY");
+        wait_for(value, read, |found| found.body == value)?;
+        let shown = admin(&format!("service inspect {service}"))?.ok()?;
+        ensure!(shown.contains("CURRENCY=EUR") && !shown.contains("walnut"), "{shown}");
+        Ok(())
+    };
+    for value in ["walnut1", "walnut2"] {
+        let web = json!({
+            "image": image,
+            "ports": [format!("{port}:80")],
+            "environment": {"API_KEY": value, "CURRENCY": "EUR"},
+            "deploy": {"update_config": {"monitor": "1ms"}},
+        });
+        fs::write(daemon.dir().join("app.yml"), json!({"services": {"web": web}}).to_string())?;
+        ann.run("stack deploy -c app.yml ann")?.ok()?;
+        check("ann_web", value)?;
+    }
+    ann.run("service update --env-add API_KEY=walnut3 ann_web")?.ok()?;
+    check("ann_web", "walnut3")?;
+    let history = admin("stack history --diff ann")?.ok()?;
+    ensure!(!history.contains("walnut"), "{history}");
+    ann.run("stack rm ann")?.ok()?;
+    assert_eq!(admin("secret ls -q")?.ok()?, "");
+
+    let flags =
+        format!("--update-monitor 1ms -p {port}:80 -e CURRENCY=EUR -e API_KEY=walnut4 {image}");
+    ann.run(&format!("service create --name ann_solo {flags}"))?.ok()?;
+    check("ann_solo", "walnut4")?;
+    admin("service update --env-add API_KEY=walnut5 ann_solo")?.ok()?;
+    check("ann_solo", "walnut5")
+}
+
+#[test]
 fn a_tenants_component_sees_only_the_files_that_it_was_given() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let registry = Registry::start(Access::Open)?;

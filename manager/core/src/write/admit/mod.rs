@@ -41,6 +41,7 @@ pub(crate) mod rollout;
 mod rotate;
 pub(crate) mod route_secret;
 mod secret;
+mod secret_variables;
 mod service;
 mod settings;
 mod spec;
@@ -81,6 +82,7 @@ pub(crate) use self::port::{check_conflicts, open_port};
 pub use self::port_limits::{SWARM_PORTS, admit_ports};
 pub use self::rotate::{admit_rotate_config, admit_rotate_secret};
 pub use self::secret::{admit_create_secret, admit_remove_secret, admit_update_secret};
+pub use self::secret_variables::{admit_with_secret_variables, take_secret_variables};
 pub use self::service::{
     ServiceWrite, admit_abort_rollout, admit_create_service, admit_remove_service,
     admit_update_service, admit_workload,

@@ -7,7 +7,7 @@ use skep_api::{Error, ErrorCode, Result};
 /// A DNS label's length.
 pub(super) const DNS_NAME_MAX: usize = 63;
 /// Swarm's limit for the names of secrets and configs.
-const FILE_NAME_MAX: usize = 64;
+pub(super) const FILE_NAME_MAX: usize = 64;
 
 /// Checks the name of a service or a network: it becomes a host name.
 pub(crate) fn check_dns(name: &str) -> Result<()> {

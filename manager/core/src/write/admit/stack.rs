@@ -12,6 +12,7 @@ use skep_api::{
 };
 
 use super::action::{Action, Actions, Verb};
+use super::secret_variables::VARIABLE_LABEL;
 use super::{config, migration, network, network_update, port, refuse_predefined, secret, service};
 use crate::query::secrets::current_version;
 use crate::query::secrets::replaced_content::{self, kept};
@@ -235,7 +236,8 @@ impl Deploy {
     fn secret(&mut self, mut spec: SecretSpec, ids: &mut IdGen) -> Result<()> {
         spec.labels.insert(STACK_LABEL.to_owned(), self.stack.clone());
         let view = self.acts.view();
-        if self.content == Content::Rotates {
+        // Swarm lets a deploy change a variable.
+        if self.content == Content::Rotates || spec.labels.contains_key(VARIABLE_LABEL) {
             if let Some(kept) = replaced_content::kept(&view, &self.stack, &spec) {
                 replaced_content::expect_current_version(&view, (&self.stack, &spec.name))?;
                 self.secrets.insert(spec.name, kept.name);

@@ -239,6 +239,7 @@ fn values(old: &ComponentSpec, new: &ComponentSpec) -> Vec<String> {
     let variables = (&with_value(old) - &with_value(new)).into_iter().filter(|name| {
         listed.contains(name) || SECRET_NAMES.iter().any(|part| name.to_uppercase().contains(part))
     });
+    let variables = variables.filter(|name| new.secrets.iter().all(|it| it.target.name != **name));
     let secrets = secrets.map(|secret| format!("removes the secret {}", secret.name));
     secrets
         .chain(variables.map(|name| format!("removes the value of the variable {name}")))
