@@ -137,3 +137,5 @@ pub const VOLUME_RECORDS_LEVEL: u32 = 10;
 pub const ALL_VOLUMES_LEVEL: u32 = 11;
 /// A tenant's record can waive its confinement, and a restore can suspend a loan.
 pub const WAIVER_LEVEL: u32 = 11;
+/// A task's status tells whether it has had a client.
+pub const SERVED_LEVEL: u32 = 11;

@@ -208,6 +208,8 @@ pub struct TaskStatus {
     pub restarts: u64,
     /// How many of those followed a failed run; they count as attempts of the restart policy.
     pub failures: u64,
+    /// Whether it trapped after it had received a request. Needs feature level 11.
+    pub has_served: bool,
     /// When RUNNING was first stored; set by the store.
     pub started_at: Option<Time>,
 }
@@ -217,6 +219,11 @@ pub struct TaskStatus {
 pub struct ExitInfo {
     /// The exit code; 137 for a run that was killed, 134 for one that trapped.
     pub code: i32,
+}
+
+impl ExitInfo {
+    /// The code of a trap, such as a Rust panic.
+    pub const TRAPPED: i32 = 134;
 }
 
 impl Task {

@@ -108,6 +108,7 @@ impl From<&TaskStatus> for pb::TaskStatus {
             exit_code: status.exit.map(|exit| exit.code),
             restarts: status.restarts,
             failures: status.failures,
+            has_served: status.has_served,
             started_at: status.started_at.map(Time::as_nanos),
         }
     }
@@ -125,6 +126,7 @@ impl TryFrom<pb::TaskStatus> for TaskStatus {
             exit: status.exit_code.map(|code| ExitInfo { code }),
             restarts: status.restarts,
             failures: status.failures,
+            has_served: status.has_served,
             started_at: status.started_at.map(Time::from_nanos),
         })
     }

@@ -190,3 +190,18 @@ fn a_failed_release_names_and_keeps_the_password_that_it_drops() -> Result<()> {
     expect(second, 200)?;
     expect(first, 401)
 }
+
+#[test]
+fn a_server_that_panics_at_requests_returns_at_once() -> Result<()> {
+    let (daemon, port, _) = start()?;
+    daemon.load("http-socket", "socket:1")?;
+    let create =
+        "service create --name web --update-monitor 1ms --label skep.routes=a.test socket:1";
+    daemon.skep(&Vec::from_iter(create.split(' ')))?.ok()?;
+    // With a back-off, the last of these would take ten minutes.
+    for _ in 0..9 {
+        wait_for("the server", || get(port, "a.test", "/"), |page| page.status == 200)?;
+        ensure!(get(port, "a.test", "/trap")?.status == 502);
+    }
+    Ok(())
+}

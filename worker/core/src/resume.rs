@@ -71,6 +71,7 @@ mod tests {
         let status = TaskStatus { state: TaskState::Running, ..TaskStatus::default() };
         let (why, at) = ("no registry".to_owned(), Time::from_secs(second));
         Observed {
+            has_served: false,
             stored: TaskStatus::default(),
             status: status.with_verdict(Verdict::Unconfirmed),
             run: Run::Refused { why, cause: Cause::Passing, at },

@@ -84,6 +84,8 @@ pub struct Observed {
     pub contact: Contact,
     /// The times of this process's local restarts, within the policy's window.
     pub restarted: Vec<Time>,
+    /// Whether the run that ended last had received a request, other than a health check.
+    pub has_served: bool,
 }
 
 /// Whether a node has a session with a manager.
@@ -193,6 +195,7 @@ impl Observed {
             stop_grace: task.grant.stop_grace,
             contact: Contact::default(),
             restarted: Vec::new(),
+            has_served: false,
         }
     }
 
@@ -282,6 +285,7 @@ impl Observed {
             exit: None,
             restarts: self.status.restarts,
             failures: self.status.failures,
+            has_served: false,
             started_at: self.status.started_at,
         }
     }
@@ -377,7 +381,9 @@ pub(crate) fn restart_by_policy(task: &Assignment, seen: &Observed, now: Time) -
         return None;
     }
     let due = at.after(restart_delay(policy, &seen.restarted, at));
-    if now < due {
+    // As on managers, one request must not keep a server down.
+    let is_urgent = end.has_served && policy.has_default_delay() && policy.max_attempts == 0;
+    if now < due && !is_urgent {
         return Some(Step::Wait(Some(due)));
     }
     Some(Step::Restart(TaskStatus {
@@ -450,6 +456,7 @@ fn ended(seen: &Observed, now: Time) -> Option<TaskStatus> {
             },
             Some((code, why)) => TaskStatus {
                 exit: Some(ExitInfo { code }),
+                has_served: seen.has_served && code == ExitInfo::TRAPPED,
                 ..seen.troubled(TaskState::Failed, &why, now)
             },
         },

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
@@ -43,6 +44,7 @@ pub(crate) struct Member {
     pub(super) diagnostics: Diagnostics,
     /// The permits for connections to the Docker API, if the task is granted it.
     pub(super) docker_api: std::sync::OnceLock<Arc<tokio::sync::Semaphore>>,
+    has_served: Arc<AtomicBool>,
     /// Signals a new listener.
     listens: Notify,
     state: Mutex<State>,
@@ -75,6 +77,7 @@ impl Member {
             load,
             diagnostics: Diagnostics::default(),
             docker_api: std::sync::OnceLock::new(),
+            has_served: Arc::default(),
             listens: Notify::new(),
             state: Mutex::default(),
         }
@@ -91,6 +94,11 @@ impl Member {
             .write("the health check cannot run, and counts as passed".to_owned(), || {
                 format!("{cause}; give the service a check that the shell can run")
             });
+    }
+
+    /// Whether it has accepted a connection or request of a client or another task.
+    pub(crate) fn has_served(&self) -> bool {
+        self.has_served.load(Ordering::Relaxed)
     }
 
     /// Applies the service option of that name.
@@ -241,13 +249,23 @@ impl Member {
 
     /// A connection from `peer` to `to`, an address of this task; none if nothing listens there.
     pub(crate) fn accept(&self, to: SocketAddr, peer: SocketAddr) -> Option<Pipe> {
+        self.offer(to, peer, None)
+    }
+
+    fn offer(
+        &self,
+        to: SocketAddr,
+        peer: SocketAddr,
+        accepted: Option<Arc<AtomicBool>>,
+    ) -> Option<Pipe> {
         let (near, far) = Pipe::pair();
         if let Some(handle) = self.state.lock().listener(to) {
-            return handle.offer(Connection { pipe: far, local: to, peer }).ok().map(|()| near);
+            let connection = Connection { pipe: far, local: to, peer };
+            return handle.offer_and_note(connection, accepted).ok().map(|()| near);
         }
         // A handler that calls `localhost` on another port means a database, not itself.
         self.http_ports.contains(&to.port()).then_some(())?;
-        tokio::spawn(skep_api::boxed(self.http(to.port())?.serve(Box::new(far), peer)));
+        tokio::spawn(skep_api::boxed(self.handler(to.port())?.serve(Box::new(far), peer)));
         Some(near)
     }
 
@@ -259,7 +277,7 @@ impl Member {
     ) -> Result<Pipe, String> {
         let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let peer = self.ephemeral(loopback);
-        if let Some(ordinary) = self.http(port) {
+        if let Some(ordinary) = self.handler(port) {
             let (near, far) = Pipe::pair();
             far.reset_unless_shut_down();
             tokio::spawn(skep_api::boxed(permit.unwrap_or(ordinary).serve(Box::new(far), peer)));
@@ -282,11 +300,12 @@ impl Member {
 
     /// Like [`Self::accept`], for a client or another task. A wrong port is logged.
     pub(super) fn accept_other(&self, to: SocketAddr, peer: SocketAddr) -> Option<Pipe> {
-        let pipe = self.accept(to, peer).or_else(|| {
+        let offer = |to| self.offer(to, peer, Some(self.has_served.clone()));
+        let pipe = offer(to).or_else(|| {
             self.ports.iter().find(|it| (it.protocol, it.target) == (Protocol::Tcp, to.port()))?;
             let at = self.state.lock().sole_listener()?;
             let ip = if at.ip().is_unspecified() { to.ip() } else { at.ip() };
-            self.accept(SocketAddr::new(ip, at.port()), peer)
+            offer(SocketAddr::new(ip, at.port()))
         });
         if pipe.is_none() {
             self.log_refusal(to);
@@ -307,6 +326,16 @@ impl Member {
     /// A permit to call a handler without a pipe; `None` if it is stopping. A handler has no port
     /// of its own, so it serves every port on which the task has no socket.
     pub(crate) fn http(&self, port: u16) -> Option<Box<dyn RequestPermit>> {
+        let permit = self.handler(port)?;
+        // A store for each request would move the cache line between cores.
+        if !self.has_served() {
+            self.has_served.store(true, Ordering::Relaxed);
+        }
+        Some(permit)
+    }
+
+    /// Like [`Self::http`], for the task itself or its health check.
+    fn handler(&self, port: u16) -> Option<Box<dyn RequestPermit>> {
         let state = self.state.lock();
         let mut sockets = state.listeners.get(&port).into_iter().flatten();
         let is_handlers = self.http_ports.contains(&port) || sockets.all(ListenerHandle::is_closed);

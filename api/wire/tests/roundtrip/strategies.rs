@@ -349,11 +349,11 @@ prop_compose! {
         at in time(),
         (message, err) in (text(), text()),
         exit in option::of(any::<i32>().prop_map(|code| ExitInfo { code })),
-        (restarts, failures) in any::<(u64, u64)>(),
+        (restarts, failures, has_served) in any::<(u64, u64, bool)>(),
         started_at in option::of(time()),
     ) -> TaskStatus {
         let message = message.into();
-        TaskStatus { state, at, message, err, exit, restarts, failures, started_at }
+        TaskStatus { state, at, message, err, exit, restarts, failures, has_served, started_at }
     }
 }
 

@@ -5,7 +5,8 @@ use std::fmt;
 use std::time::Duration;
 
 use skep_api::levels::{
-    HOSTING_LEVEL, LINKS_LEVEL, NAMES_LEVEL, OWNERS_LEVEL, SCALE_TO_ZERO_LEVEL, WAIVER_LEVEL,
+    HOSTING_LEVEL, LINKS_LEVEL, NAMES_LEVEL, OWNERS_LEVEL, SCALE_TO_ZERO_LEVEL, SERVED_LEVEL,
+    WAIVER_LEVEL,
 };
 use skep_api::{
     Access, Authority, Cluster, Config, Deed, Generic, Id, Image, Meta, Network, Node, PortConfig,
@@ -152,6 +153,7 @@ impl Change {
             Self::Create(Object::Access(_) | Object::Deed(_))
             | Self::Update(Object::Access(_) | Object::Deed(_))
             | Self::Remove(Key::Access(_) | Key::Deed(_)) => OWNERS_LEVEL,
+            Self::TaskStatus { status, .. } if status.has_served => SERVED_LEVEL,
             Self::ServiceDemand { .. } => SCALE_TO_ZERO_LEVEL,
             Self::Create(Object::Config(o)) | Self::Update(Object::Config(o)) if is_record(o) => {
                 let level = record_level(o);

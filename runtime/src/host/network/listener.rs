@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
@@ -36,11 +37,21 @@ impl ListenerHandle {
 
     /// Queues a connection, or returns it if the listener is closed or its backlog is full.
     pub fn offer(&self, connection: Connection) -> Result<(), Connection> {
+        self.offer_and_note(connection, None)
+    }
+
+    /// Like [`Self::offer`], and sets `accepted` once the guest has accepted the connection.
+    #[doc(hidden)]
+    pub fn offer_and_note(
+        &self,
+        connection: Connection,
+        accepted: Option<Arc<AtomicBool>>,
+    ) -> Result<(), Connection> {
         let mut state = self.0.state.lock();
         if state.closed || state.waiting.len() >= state.backlog {
             return Err(connection);
         }
-        state.waiting.push_back(connection);
+        state.waiting.push_back((connection, accepted));
         if let Some(waker) = state.waker.take() {
             waker.wake();
         }
@@ -72,7 +83,10 @@ impl Listener {
     /// The next connection. `None` once the listener is closed.
     pub fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<Option<Connection>> {
         let mut state = self.0.state.lock();
-        if let Some(connection) = state.waiting.pop_front() {
+        if let Some((connection, accepted)) = state.waiting.pop_front() {
+            if let Some(accepted) = accepted {
+                accepted.store(true, Ordering::Relaxed);
+            }
             return Poll::Ready(Some(connection));
         }
         if state.closed {
@@ -148,7 +162,7 @@ impl std::panic::RefUnwindSafe for Queue {}
 
 #[derive(Debug, Default)]
 struct State {
-    waiting: VecDeque<Connection>,
+    waiting: VecDeque<(Connection, Option<Arc<AtomicBool>>)>,
     backlog: usize,
     closed: bool,
     waker: Option<Waker>,
@@ -170,7 +184,7 @@ impl Queue {
     fn close(&self) {
         self.end();
         let waiting = std::mem::take(&mut self.state.lock().waiting);
-        for connection in waiting {
+        for (connection, _) in waiting {
             connection.pipe.reset();
         }
     }

@@ -1,6 +1,6 @@
 //! An HTTP server on port 3000 that serves one connection at a time. It responds with the head of the
 //! request. After an `Upgrade`, it echoes the connection's bytes. Over HTTP/2, it echoes one stream
-//! as a gRPC server would.
+//! as a gRPC server would. It panics at `/trap`.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -17,6 +17,7 @@ fn main() -> io::Result<()> {
 fn serve(mut stream: &TcpStream) -> io::Result<()> {
     let (mut reader, mut head) = (BufReader::new(stream), String::new());
     while reader.read_line(&mut head)? > 2 {}
+    assert!(!head.starts_with("GET /trap "), "trapped on purpose");
     if head.starts_with("PRI * HTTP/2.0") {
         reader.read_exact(&mut [0; b"SM\r\n\r\n".len()])?;
         return serve_http2(reader, stream);

@@ -571,3 +571,17 @@ fn offline_state_is_reconciled_with_the_managers() {
     let task = Assignment { status: known(Orphaned, 0), ..wanted(Running, Running) };
     assert_eq!(words(&step(Wanted::Listed(&task), &orphan, NOW)), "stop 7s");
 }
+
+#[test]
+fn an_offline_node_restarts_a_server_at_once_only_if_it_trapped_after_a_request() {
+    let mut task = wanted(TaskState::Running, TaskState::Running);
+    task.restart = Some(RestartPolicy::default());
+    let exited = ended(Ending::Exited(1));
+    for (run, has_served, expected) in
+        [(broken(), true, true), (broken(), false, false), (exited, true, false)]
+    {
+        let seen =
+            Observed { has_served, contact: Contact::CutOff, ..seen(TaskState::Running, run) };
+        assert_eq!(matches!(step(Wanted::Listed(&task), &seen, NOW), Step::Restart(_)), expected);
+    }
+}

@@ -261,6 +261,8 @@ impl<E: Engine> Supervisor<E> {
         self.trials.end(id);
         entry.running = None;
         entry.serial_ports = None;
+        entry.seen.has_served =
+            self.parts.fabric.members([id].into_iter()).iter().any(|it| it.has_served());
         self.parts.fabric.leave(id);
         self.parts.volumes.release(id);
     }

@@ -4,7 +4,8 @@
 //! |---|---|
 //! | the service states a delay, or `--compat=swarm` | the policy's |
 //! | a user or a manager ended the task, or its spec is out of date | the policy's |
-//! | a server trapped, for the first time or after [`SERVED_MIN`] | none: one request may have caused it |
+//! | the task trapped after it had received a request | none: that request may have caused it |
+//! | a server trapped, for the first time or after [`SERVED_MIN`] | none |
 //! | the task ended by itself, or its node rejected it | twice its own: [`RestartPolicy::backoff`] |
 //! | the successor of a rejected task is prepared | back to the policy's: the cause is gone |
 //!
@@ -12,7 +13,7 @@
 
 use std::time::Duration;
 
-use skep_api::{Compat, Origin, RestartPolicy, Service, Task, TaskState, Time};
+use skep_api::{Compat, ExitInfo, Origin, RestartPolicy, Service, Task, TaskState, Time};
 
 use crate::query::outdated::is_up_to_date;
 use crate::query::tasks::{Fate, fate, is_thrown_out};
@@ -20,8 +21,6 @@ use crate::state::{Change, Object, View, held_until};
 
 /// A shorter run may be a failed start. Docker resets its back-off after the same time.
 const SERVED_MIN: Duration = Duration::from_secs(10);
-/// The exit code of a trap, such as a Rust panic.
-const TRAPPED: i32 = 134;
 
 /// The delay before the successor of `task`, which ran under `policy`.
 pub(super) fn delay(view: &View, task: &Task, policy: &RestartPolicy) -> Duration {
@@ -34,10 +33,13 @@ pub(super) fn delay(view: &View, task: &Task, policy: &RestartPolicy) -> Duratio
     let previous = Duration::from_secs(waited.saturating_add(Duration::from_millis(999)).as_secs());
     let ran = task.status.started_at.map_or(Duration::ZERO, |at| task.status.at.since(at));
     let is_server = !task.ports.is_empty() || !view.routes_of(task.service).is_empty();
-    let has_trapped = task.status.exit.is_some_and(|exit| exit.code == TRAPPED);
+    let has_trapped = task.status.exit.is_some_and(|exit| exit.code == ExitInfo::TRAPPED);
     let is_isolated = task.origin != Origin::Restart || ran >= SERVED_MIN;
     // A limited number of attempts relies on the delay to outlast a fault.
-    if is_server && has_trapped && is_isolated && policy.max_attempts == 0 {
+    if has_trapped
+        && (task.status.has_served || (is_server && is_isolated))
+        && policy.max_attempts == 0
+    {
         return Duration::ZERO;
     }
     policy.backoff(previous, ran)

@@ -57,17 +57,21 @@ fn a_crash_loop_backs_off_until_a_long_run_or_an_update() {
 
 #[test]
 fn a_server_that_traps_returns_at_once_unless_it_keeps_failing_at_its_start() {
-    for (service, expected) in [
-        ("port=80:8080", [0, 5, 10, 0, 0]),
-        ("port=80:8080 delay=3", [3; 5]),
-        ("port=80:8080 label=io.skep.fixed-restart-delay:true", [5; 5]),
-        ("", [5, 10, 20, 40, 80]),
+    for (service, has_served, expected) in [
+        ("port=80:8080", false, [0, 5, 10, 0, 0]),
+        ("port=80:8080", true, [0; 5]),
+        ("port=80:8080 delay=3", true, [3; 5]),
+        ("port=80:8080 label=io.skep.fixed-restart-delay:true", true, [5; 5]),
+        ("", false, [5, 10, 20, 40, 80]),
+        ("", true, [0; 5]),
     ] {
         let mut swarm = running(&format!("svc web {service}"));
+        swarm.apply(vec![Change::Level(crate::FEATURE_LEVEL)]);
         let delays = [1, 1, 9, 10, 10].map(|ran| {
             swarm.run(&format!("wait {ran}"));
             let (task, exit) = (swarm.find("web.1").id, Some(ExitInfo { code: 134 }));
-            let status = TaskStatus { state: TaskState::Failed, exit, ..TaskStatus::default() };
+            let status =
+                TaskStatus { state: TaskState::Failed, exit, has_served, ..TaskStatus::default() };
             swarm.apply(vec![Change::TaskStatus { task, status }]);
             swarm.run("lead\nrun");
             let waits = swarm.find("web.1").status.state != Running;
