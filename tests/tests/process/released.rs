@@ -271,6 +271,9 @@ fn check_standalone_tasks(manager: &Daemon) -> Result<()> {
 /// The server gets the lent key, and the visitor's count continues.
 fn check_loan(manager: &Daemon, server: &Receiver) -> Result<()> {
     let port = publish_for_tenant(manager, "cyril", "cyril_caller")?;
+    // That release lent it without `allow`.
+    wait_for("the refusal", || http::get(port, "/get/api/lent"), |it| it.body.starts_with("403"))?;
+    manager.skep(&["invite", "update", "--upstream", "name=api,allow=/lent", "class"])?.ok()?;
     wait_for("the upstream", || http::get(port, "/get/api/lent"), |it| it.body.starts_with("200"))?;
     assert_eq!(server.requests("/lent")[0].headers["authorization"], "Bearer the-lent-key");
     let usage = || manager.skep(&["invite", "usage", "class"])?.ok();
@@ -398,6 +401,7 @@ fn restore(files: &Path) -> Result<Daemon> {
     let own = format!("127.0.0.1:{}", free_port()?);
     let init =
         ["swarm", "init", "--restore", &backup, "--advertise-addr", &own, "--listen-addr", &own];
+    let init = [&init[..], &["--keep-credentials"]].concat();
     daemon.skep_input(&init, &fs::read(files.join("backup.key"))?)?.ok()?;
     // A state file has no volumes, so the service waits for its own.
     let problems = || daemon.skep(&["problems", "--format={{.Kind}} {{.Object}}"])?.ok();
@@ -412,7 +416,8 @@ fn rebuild(files: &Path) -> Result<Daemon> {
     let own = format!("127.0.0.1:{}", free_port()?);
     let addresses = ["--advertise-addr", &own, "--listen-addr", &own];
     let mut restore =
-        [&["backup", "restore", &target, "--key-file", &key][..], &addresses].concat();
+        [&["backup", "restore", &target, "--key-file", &key, "--keep-credentials"][..], &addresses]
+            .concat();
     // Only a time selects the later side of a branch.
     let time = fs::read_to_string(files.join("target.time")).ok();
     restore.extend(time.iter().flat_map(|time| ["--to", time.trim()]));

@@ -168,10 +168,11 @@ fn a_failed_release_names_and_keeps_the_password_that_it_drops() -> Result<()> {
     // `ann:secret` and `ann:changed`.
     let (first, second) = ("Basic YW5uOnNlY3JldA==", "Basic YW5uOmNoYW5nZWQ=");
     write_users("create", "5en6G6MezRroT3XKqkdPOmY/BfQ=")?;
-    deploy("--detach=false", "x-skep: {routes: [{host: a.test, basic_auth: staff}]}")?.ok()?;
+    deploy("--detach=false", "x-skep: {routes: [{host: a.test, basic_auth: staff, tls: 'off'}]}")?
+        .ok()?;
 
     // The node rejects a task with a bind mount, which a dry run would refuse.
-    let release = "deploy: {update_config: {order: start-first}}, x-skep: {routes: [a.test]}";
+    let release = "deploy: {update_config: {order: start-first}}, x-skep: {routes: [{host: a.test, tls: 'off'}]}";
     let failing = format!("volumes: ['/srv:/srv'], {release}");
     for (flag, release) in [("--dry-run", release), ("--detach", failing.as_str())] {
         let said = deploy(flag, release)?.stderr;
@@ -188,4 +189,19 @@ fn a_failed_release_names_and_keeps_the_password_that_it_drops() -> Result<()> {
     daemon.skep(&["service", "rollback", "shop_web"])?.ok()?;
     expect(second, 200)?;
     expect(first, 401)
+}
+
+#[test]
+fn a_server_that_panics_at_requests_returns_at_once() -> Result<()> {
+    let (daemon, port, _) = start()?;
+    daemon.load("http-socket", "socket:1")?;
+    let create =
+        "service create --name web --update-monitor 1ms --label skep.routes=a.test socket:1";
+    daemon.skep(&Vec::from_iter(create.split(' ')))?.ok()?;
+    // With a back-off, the last of these would take ten minutes.
+    for _ in 0..9 {
+        wait_for("the server", || get(port, "a.test", "/"), |page| page.status == 200)?;
+        ensure!(get(port, "a.test", "/trap")?.status == 502);
+    }
+    Ok(())
 }

@@ -5,14 +5,17 @@ use std::fmt;
 use std::time::Duration;
 
 use skep_api::levels::{
-    HOSTING_LEVEL, LINKS_LEVEL, NAMES_LEVEL, OWNERS_LEVEL, SCALE_TO_ZERO_LEVEL,
+    HOSTING_LEVEL, LINKS_LEVEL, NAMES_LEVEL, OWNERS_LEVEL, SCALE_TO_ZERO_LEVEL, SERVED_LEVEL,
+    WAIVER_LEVEL,
 };
 use skep_api::{
     Access, Authority, Cluster, Config, Deed, Generic, Id, Image, Meta, Network, Node, PortConfig,
     Secret, Service, Task, TaskAddress, TaskState, TaskStatus, Time,
 };
 
-use crate::state::levels::{needs_hosting_level, needs_links_level, needs_names_level};
+use crate::state::levels::{
+    needs_hosting_level, needs_links_level, needs_names_level, needs_waiver_level,
+};
 use crate::state::{is_record, record_level};
 
 /// The most changes per Raft entry, as in Swarm: an entry must be small enough to send and apply at
@@ -133,6 +136,11 @@ impl Change {
                 HOSTING_LEVEL
             }
             Self::Create(Object::Config(o)) | Self::Update(Object::Config(o))
+                if needs_waiver_level(o) =>
+            {
+                WAIVER_LEVEL
+            }
+            Self::Create(Object::Config(o)) | Self::Update(Object::Config(o))
                 if needs_hosting_level(o) =>
             {
                 HOSTING_LEVEL
@@ -145,6 +153,7 @@ impl Change {
             Self::Create(Object::Access(_) | Object::Deed(_))
             | Self::Update(Object::Access(_) | Object::Deed(_))
             | Self::Remove(Key::Access(_) | Key::Deed(_)) => OWNERS_LEVEL,
+            Self::TaskStatus { status, .. } if status.has_served => SERVED_LEVEL,
             Self::ServiceDemand { .. } => SCALE_TO_ZERO_LEVEL,
             Self::Create(Object::Config(o)) | Self::Update(Object::Config(o)) if is_record(o) => {
                 let level = record_level(o);

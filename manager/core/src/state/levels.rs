@@ -2,7 +2,7 @@
 
 use skep_api::{Config, Record, SwarmSettings, Tenant, TenantDefaults};
 
-use super::records::Invitation;
+use super::records::{Invitation, Loan};
 
 /// Whether an encoded record of a released kind has a setting that released managers do not know.
 pub(crate) fn needs_hosting_level(record: &Config) -> bool {
@@ -20,6 +20,20 @@ pub(crate) fn needs_hosting_level(record: &Config) -> bool {
 pub(crate) fn needs_links_level(record: &Config) -> bool {
     record.spec.name.split_once('/').is_some_and(|(kind, _)| kind == Invitation::KIND)
         && serde_json::from_slice::<Invitation>(&record.spec.data).is_ok_and(|it| it.link.is_some())
+}
+
+/// Whether an encoded record has a field that a manager below `WAIVER_LEVEL` would drop.
+pub(crate) fn needs_waiver_level(record: &Config) -> bool {
+    let json = record.spec.data.as_slice();
+    match record.spec.name.split_once('/') {
+        Some((Tenant::KIND, _)) => {
+            serde_json::from_slice::<Tenant>(json).is_ok_and(|it| it.policy.waives_confinement)
+        }
+        Some((Loan::KIND, _)) => {
+            serde_json::from_slice::<Loan>(json).is_ok_and(|it| !it.suspended.is_empty())
+        }
+        _ => false,
+    }
 }
 
 /// The setting for the time from a tenant's expiry to its deletion.

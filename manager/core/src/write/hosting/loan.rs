@@ -6,6 +6,7 @@
 //!
 //! | a request, when | result |
 //! |---|---|
+//! | a restore has suspended the upstream | refused, and not counted |
 //! | the visitor's budget or the total is spent | refused, and not counted |
 //! | otherwise | counted in both |
 
@@ -117,6 +118,10 @@ impl Loan {
         };
         let (tenant, invitation, budget) =
             find().ok_or_else(|| Error::not_found("it is no longer lent to this task"))?;
+        let is_suspended = |loan: &Self| loan.suspended.iter().any(|it| it == upstream);
+        if view.get::<Self>(invitation).is_some_and(is_suspended) {
+            return Err(Error::not_found("it is suspended since a restore; ask your host"));
+        }
         let mut changes = Vec::new();
         for (key, owner, limit, whose) in [
             (visitor_key(tenant), tenant, budget.each, "your"),
@@ -151,10 +156,11 @@ impl Loan {
 
     fn take(&mut self, name: &str) -> Option<Upstream> {
         let index = self.upstreams.iter().position(|it| it.name == name)?;
+        self.suspended.retain(|it| it != name);
         Some(self.upstreams.remove(index))
     }
 
-    /// Applies `name=api,KEY=VALUE,...`.
+    /// Applies `name=api,KEY=VALUE,...`, which also resumes a suspended upstream.
     fn set(&mut self, text: &str, uses: u32) -> Result<()> {
         let fields: Option<Vec<_>> = text.split(',').map(|it| it.trim().split_once('=')).collect();
         let (names, fields): (Vec<_>, Vec<_>) =
@@ -177,17 +183,19 @@ impl Loan {
         if let Some(budget) = upstream.budget.as_mut().filter(|_| is_new && !has("total")) {
             budget.total = budget.each.saturating_mul(uses.into());
         }
+        if upstream.allow.is_empty() {
+            return Err(upstream.invalid("a lent key needs `allow`").hint(
+                "name the paths that visitors may request, such as `allow=/v1/messages`, or give \
+                 them all that the key permits with `allow=/*`",
+            ));
+        }
         self.upstreams.push(upstream);
         Ok(())
     }
 
     fn warnings(&self, view: &View) -> Vec<String> {
-        let open = self.upstreams.iter().filter(|it| it.allow.is_empty());
-        let mut warnings = Vec::from_iter(open.map(|Upstream { name, .. }| {
-            format!("visitors can do all that the key of upstream {name} permits; limit them with `allow`")
-        }));
         let above = self.budgets().filter(|(_, budget)| budget.each > budget.total);
-        warnings.extend(above.map(|(name, RequestBudget { each, total, .. })| {
+        let mut warnings = Vec::from_iter(above.map(|(name, RequestBudget { each, total, .. })| {
             format!(
                 "a visitor's budget of {each} requests to upstream {name} is above the total of \
                  {total}, so one visitor can spend it all; raise `total`"
