@@ -97,7 +97,7 @@ variables! {
                   was built without it, and ignores it while the project still builds that way.",
     }
     SKEP_ACCEPT {
-        set_by: "You, usually in the override file of `skep up`",
+        set_by: "You, in the override file of `skep up` or in the environment",
         read_by: "The build",
         values: "The keys that the build's error gives, separated by commas",
         meaning: "Accepts lines that Skep cannot follow, although that could lose or expose data.",

@@ -255,7 +255,9 @@ fn all_entries() -> Vec<Entry> {
         Object::Service(composed_with_blobs()),
     ];
     let used = Change::ServiceDemand { service: Id::from_u128(10), tasks: 3 };
-    let changes = objects.into_iter().map(Change::Create);
+    let status = TaskStatus { state: TaskState::Failed, has_served: true, ..TaskStatus::default() };
+    let trapped = Change::TaskStatus { task: Id::from_u128(21), status };
+    let changes = objects.into_iter().map(Change::Create).chain([trapped]);
     let mut settings = SwarmSettings::default();
     settings.reserved_names.insert("www".to_owned());
     settings.requires_volumes = Some(true);
