@@ -86,7 +86,7 @@ fn of_url(url: &str) -> Result<Probe> {
         // Both tools default to port 80.
         _ => (authority, Some(80)),
     };
-    if !["localhost", "127.0.0.1", "[::1]", "0.0.0.0"].contains(&host) {
+    if !["localhost", "127.0.0.1", "[::1]", "0.0.0.0", "[::]"].contains(&host) {
         let message = format!("`{url}` must name the task itself, as `localhost`");
         return Err(refused(&message, FORMS));
     }

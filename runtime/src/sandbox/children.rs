@@ -169,8 +169,7 @@ impl Network for Loopback {
 
     async fn connect(&self, to: SocketAddr) -> Result<Connection, NetworkError> {
         let connected = self.network.connect(to).await;
-        let is_local = to.ip().is_loopback() || to.ip().is_unspecified();
-        if !is_local || !matches!(connected, Err(NetworkError::ConnectionRefused)) {
+        if !to.ip().is_loopback() || !matches!(connected, Err(NetworkError::ConnectionRefused)) {
             return connected;
         }
         let Some(visit) = self.handler.upgrade().as_ref().and_then(Visit::new) else {

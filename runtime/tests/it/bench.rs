@@ -240,7 +240,7 @@ impl Network for TestNetwork {
 
     async fn connect(&self, to: SocketAddr) -> Result<Connection, NetworkError> {
         tokio::task::yield_now().await;
-        if to.ip() == FORBIDDEN {
+        if to.ip() == FORBIDDEN || to.ip().is_unspecified() {
             return Err(NetworkError::AccessDenied);
         }
         let own = SocketAddr::new(to.ip(), self.free_port());

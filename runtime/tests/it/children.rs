@@ -161,6 +161,7 @@ async fn a_handlers_child_reaches_it_on_any_port_but_cannot_run_it() {
     let bench = Bench::new();
     let rig = Rig::start(&bench, "rt-http", "", PlanExtension::default()).await;
     assert_eq!(rig.run("kind get 127.0.0.1:3000").await, "ComponentKind::Other\nHTTP/1.0 200\n");
+    assert_eq!(rig.run("get 0.0.0.0:3000 get [::]:3000").await, "HTTP/1.0 200\n".repeat(2));
     assert!(rig.run("run").await.starts_with("the task's component is not a command"));
 }
 

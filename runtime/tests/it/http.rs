@@ -182,6 +182,7 @@ async fn a_handler_calls_others_by_name_over_the_tasks_network() {
         ("/get/backend:8080/count", "200: 1"),
         ("/get/backend:8080/count", "200: 2"),
         ("/get/backend:8080/trap", "500: "),
+        ("/get/0.0.0.0:8080/headers", "200: "),
         ("/get/backend:81/", "error: ErrorCode::ConnectionRefused"),
         ("/get/nobody/", "error: ErrorCode::DnsError"),
         ("/get/192.0.2.1/", "error: ErrorCode::DestinationIpProhibited"),

@@ -184,6 +184,7 @@ assert asyncio.run(listens_on(None)) == "0.0.0.0" and asyncio.run(listens_on("::
 for family, address in ((socket.AF_INET, "0.0.0.0"), (socket.AF_INET6, "::")):
     with socket.create_server(("", 0), family=family) as listener:
         assert listener.getsockname()[0] == address
+        socket.create_connection(listener.getsockname()[:2]).close()
 assert socket.getaddrinfo(None, 80, socket.AF_INET)[0][4] == ("127.0.0.1", 80)
 
 

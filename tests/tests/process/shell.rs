@@ -231,6 +231,11 @@ fn network_utilities_agree_with_the_real_ones_on_a_postgres_server() -> Result<(
     bash.args(["-c", NETWORK, "bash", "127.0.0.1"]).args(&ports).current_dir(daemon.dir());
     let theirs = run(bash.env_clear().env("PATH", "/usr/bin:/bin"), b"", LIMIT)?.ok()?;
     ensure!(ours == format!("{theirs}0\n1\n"), "ours:\n{ours}\ntheirs:\n{theirs}");
+    daemon.load("http-socket", "server:1")?;
+    let own = "curl -fsS --retry 9 --retry-connrefused --retry-delay 1 0.0.0.0:3000 >/dev/null &&
+        wget -q --spider http://0.0.0.0:3000/ && nc -z 0.0.0.0 3000";
+    shell(&daemon, "skep service create -q --name own --stop-grace-period 1ms server:1")?;
+    daemon.skep(&["exec", "own", "sh", "-c", own])?.ok()?;
     let posts = receiver.requests("/post");
     ensure!(posts.len() == 2 && posts[0].body == posts[1].body, "{posts:?}");
     let headers = ["x-a", "authorization", "content-type"];

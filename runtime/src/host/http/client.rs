@@ -8,7 +8,7 @@
 //! origin that the guest named.
 
 use std::future::Future;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
@@ -29,6 +29,7 @@ use wasmtime_wasi_http::p3::bindings::http::types as p3;
 use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttpHooks};
 
 use super::{Message, OutgoingBodies, grpc, tls};
+use crate::host::network::destinations_of;
 use crate::host::scope::Internal;
 use crate::host::sockets::SocketPermit;
 use crate::host::task::Task;
@@ -315,10 +316,7 @@ async fn connect(
         }
         network = &scope.egress.network;
     }
-    let ips = match host.parse::<IpAddr>() {
-        Ok(ip) => vec![ip],
-        Err(_) => network.resolve(host).await.map_err(network_error)?,
-    };
+    let ips = destinations_of(&**network, host).await.map_err(network_error)?;
     let mut last = NetworkError::NameUnknown;
     for ip in ips {
         let at = SocketAddr::new(ip, port);

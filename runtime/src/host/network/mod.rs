@@ -1,14 +1,14 @@
 //! A sandbox's access to the network: names, connections and listeners.
 //!
-//! The runtime decides nothing here. The [`Network`] of a task's plan knows which names exist,
-//! which addresses the task has and where it may connect.
+//! The [`Network`] of a task's plan knows which names exist, which addresses the task has and where it
+//! may connect. The runtime only passes each address that a client names through [`destination`].
 
 pub(crate) mod datagram;
 pub(crate) mod listener;
 pub(crate) mod pipe;
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -43,6 +43,28 @@ pub trait Network: Send + Sync {
     /// UDP, the datagram is dropped silently if there is no receiver or its inbox is full. A
     /// forbidden destination is an error.
     fn send(&self, from: SocketAddr, to: SocketAddr, data: Bytes) -> Result<(), NetworkError>;
+}
+
+/// Where a client's address leads. As on Linux, the unspecified one means the loopback, so that a
+/// server is reached at the address on which it listens. WASI would refuse it.
+pub(crate) fn destination(ip: IpAddr) -> IpAddr {
+    match ip {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+        other => other,
+    }
+}
+
+/// The destinations of a name or an IP address, for the clients that the host runs for a guest.
+pub(crate) async fn destinations_of(
+    network: &dyn Network,
+    host: &str,
+) -> Result<Vec<IpAddr>, NetworkError> {
+    let ips = match host.parse() {
+        Ok(ip) => vec![ip],
+        Err(_) => network.resolve(host).await?,
+    };
+    Ok(ips.into_iter().map(destination).collect())
 }
 
 /// An open connection.

@@ -1,6 +1,6 @@
 //! Connects to a bucket or an upstream as its task would, with its names, egress and authorities.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use rustls::pki_types::CertificateDer;
@@ -9,6 +9,7 @@ use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 use url::Url;
 
+use crate::host::network::destinations_of;
 use crate::host::outbound::{Destinations, tls};
 use crate::{Network, NetworkError, Pipe, Plan};
 
@@ -57,10 +58,7 @@ impl ServerConnector {
     }
 
     async fn open(&self, host: &str, port: u16) -> std::result::Result<Pipe, NetworkError> {
-        let addresses = match host.parse::<IpAddr>() {
-            Ok(address) => vec![address],
-            Err(_) => self.network.resolve(host).await?,
-        };
+        let addresses = destinations_of(&*self.network, host).await?;
         let mut last = NetworkError::NameUnknown;
         for address in addresses {
             match self.network.connect(SocketAddr::new(address, port)).await {

@@ -53,6 +53,7 @@ pub(crate) use self::pool::get_or_insert;
 pub(crate) use self::pool::{AGE_MAX, CLOSE_TIME_MAX, Lease, Pool, PoolKey, PoolLimits, Pooled};
 pub(crate) use self::shared::Shared;
 pub(crate) use self::stream::{Frame, Stream};
+use crate::host::network::destinations_of;
 use crate::host::scope::{Internal, Scope};
 use crate::host::sockets::SocketQuota;
 use crate::host::task::Task;
@@ -235,10 +236,7 @@ impl Dialer {
     }
 
     async fn resolve(&self, to: &Endpoint) -> Result<Vec<IpAddr>, NetworkError> {
-        match to.host.parse::<IpAddr>() {
-            Ok(ip) => Ok(vec![ip]),
-            Err(_) => self.network.resolve(&to.host).await,
-        }
+        destinations_of(&*self.network, &to.host).await
     }
 
     async fn connect_to_any(

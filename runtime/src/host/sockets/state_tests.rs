@@ -374,6 +374,25 @@ fn a_client_keeps_its_port_and_has_no_backlog() {
 }
 
 #[test]
+fn the_unspecified_address_of_a_peer_means_the_loopback() {
+    let (task, parse) = (task(), |addr: &str| addr.parse::<SocketAddr>().unwrap());
+    for (family, named, meant) in
+        [(Family::V4, "0.0.0.0:7", "127.0.0.1:7"), (Family::V6, "[::]:7", "[::1]:7")]
+    {
+        let (named, meant) = (parse(named), parse(meant));
+        let mut tcp = TcpSocket::new(family, task.sockets.acquire().unwrap());
+        tcp.start_connect(&task, named).unwrap();
+        assert_eq!(tcp.finish_connect().unwrap().peer, meant);
+        let mut udp = UdpSocket::new(family, task.sockets.acquire().unwrap());
+        udp.start_bind(&task, named).unwrap();
+        udp.finish_bind().unwrap();
+        let (_incoming, outgoing) = udp.stream(Some(named)).unwrap().unwrap();
+        assert_eq!(udp.peer(), Some(meant));
+        assert_eq!(outgoing.send(&task, Vec::new(), Some(named)), Ok(()));
+    }
+}
+
+#[test]
 fn a_udp_socket_that_connects_to_the_loopback_gets_that_address() {
     let task = task();
     let mut socket = UdpSocket::new(Family::V6, task.sockets.acquire().unwrap());

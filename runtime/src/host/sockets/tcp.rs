@@ -15,6 +15,7 @@ use super::host::positive;
 use super::streams::{Receiver, Sender};
 use super::{SocketPermit, error_code};
 use crate::host::lifecycle::StopSignals;
+use crate::host::network::destination;
 use crate::host::task::Task;
 use crate::{Connection, Listener, NetworkError};
 
@@ -99,12 +100,13 @@ impl Family {
         }
     }
 
-    /// Also refuses an address that cannot be a destination.
-    pub(super) fn check_peer(self, peer: SocketAddr) -> Result<(), ErrorCode> {
-        if peer.ip().is_unspecified() || peer.port() == 0 {
+    /// The peer that a guest means by an address. Also refuses port 0.
+    pub(super) fn peer(self, mut named: SocketAddr) -> Result<SocketAddr, ErrorCode> {
+        if named.port() == 0 {
             return Err(ErrorCode::InvalidArgument);
         }
-        self.check(peer)
+        named.set_ip(destination(named.ip()));
+        self.check(named).map(|()| named)
     }
 
     /// An end of a connection, as a socket of this family reports it. A listener gets clients of both
@@ -218,7 +220,7 @@ impl TcpSocket {
         if !matches!(self.state, State::New | State::Bound(_)) {
             return Err(self.busy_or_invalid());
         }
-        self.family.check_peer(to)?;
+        let to = self.family.peer(to)?;
         check_unicast(to.ip())?;
         let network = task.network.clone();
         self.state = State::Connecting(Box::pin(async move { network.connect(to).await }));

@@ -120,9 +120,7 @@ impl UdpSocket {
         if Arc::strong_count(&self.streams) > 1 {
             return Ok(None);
         }
-        if let Some(peer) = peer {
-            self.family.check_peer(peer)?;
-        }
+        let peer = peer.map(|peer| self.family.peer(peer)).transpose()?;
         *connected = peer;
         let (shared, family) = (shared.clone(), self.family);
         let alive = || self.streams.clone();
@@ -210,13 +208,12 @@ impl Outgoing {
         data: Vec<u8>,
         to: Option<SocketAddr>,
     ) -> Result<(), ErrorCode> {
-        let to = match (self.peer, to) {
+        let to = match (self.peer, to.map(|to| self.family.peer(to)).transpose()?) {
             (Some(peer), Some(to)) if peer != to => return Err(ErrorCode::InvalidArgument),
             (Some(peer), _) => peer,
             (None, Some(to)) => to,
             (None, None) => return Err(ErrorCode::InvalidArgument),
         };
-        self.family.check_peer(to)?;
         if data.len() > DATAGRAM_MAX {
             return Err(ErrorCode::DatagramTooLarge);
         }

@@ -120,8 +120,7 @@ impl HostUdpSocket for SocketsView<'_> {
     async fn connect(&mut self, this: Resource<Handle>, to: IpSocketAddress) -> SocketResult<()> {
         let task = self.task.clone();
         let udp = self.udp3(&this)?;
-        let to = SocketAddr::from(to);
-        udp.socket.family.check_peer(to).map_err(code)?;
+        let to = udp.socket.family.peer(SocketAddr::from(to)).map_err(code)?;
         udp.bind_if_new(&task)?;
         Ok(udp.set_peer(Some(to))?)
     }
