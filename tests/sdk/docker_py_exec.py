@@ -4,6 +4,7 @@ Started by tests/tests/process/exec.rs with DOCKER_HOST set.
 """
 
 import socket
+import time
 
 import docker
 
@@ -19,6 +20,18 @@ def check_exec(client: docker.DockerClient) -> None:
     raw._sock.sendall(b"four")
     raw._sock.shutdown(socket.SHUT_WR)
     assert raw.read().endswith(b"4\n")
+    assert app.exec_run("printenv TERM", tty=True, environment=["TERM=dumb"]) == (0, b"dumb\r\n")
+
+
+def check_polling(client: docker.DockerClient) -> None:
+    """Docker's Go library starts a command, closes the connection and asks for the result later."""
+    script = ["sh", "-c", "head -c 1000000 /dev/zero && exit 7"]
+    command = client.api.exec_create("app.1", script)["Id"]
+    raw = client.api.exec_start(command, socket=True)
+    raw._sock.shutdown(socket.SHUT_RDWR)
+    while (state := client.api.exec_inspect(command))["Running"]:
+        time.sleep(0.05)
+    assert state["ExitCode"] == 7, state
 
 
 def check_containers(client: docker.DockerClient) -> None:
@@ -35,4 +48,5 @@ def check_containers(client: docker.DockerClient) -> None:
 
 
 check_exec(docker.from_env())
+check_polling(docker.from_env())
 check_containers(docker.from_env())

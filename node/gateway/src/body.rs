@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::extract::{FromRequest, Request};
 use axum::http::{HeaderMap, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
@@ -26,22 +25,36 @@ const NESTING_MAX: usize = 64;
 /// A value of two bytes takes hundreds once it is decoded. A spec of the largest size has fewer.
 const VALUES_MAX: usize = 200_000;
 
-/// A JSON request body. As in Go, `null` means unset and unknown fields are ignored.
+/// A JSON request body. As in Go, `null` means unset and unknown fields are ignored. As in Docker, a
+/// request without a body sets no field.
 #[derive(Debug)]
 pub(crate) struct Input<T>(pub(crate) T);
+
+/// An [`Input`] that replaces a spec. A forgotten body is refused, because it would reset every setting.
+#[derive(Debug)]
+pub(crate) struct Replacement<T>(pub(crate) T);
 
 impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Input<T> {
     type Rejection = Failure;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, Failure> {
-        let (parts, body) = request.into_parts();
-        check_type(&parts.headers)?;
-        decode(&collect(body).await?).map(Self)
+        let bytes = collect(request).await?;
+        decode(if bytes.is_empty() { b"{}" } else { bytes.as_slice() }).map(Self)
     }
 }
 
-/// Reads a body within the limits.
-async fn collect(body: Body) -> Result<Vec<u8>, Failure> {
+impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Replacement<T> {
+    type Rejection = Failure;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, Failure> {
+        decode(&collect(request).await?).map(Self)
+    }
+}
+
+/// Reads a body of JSON within the limits.
+async fn collect(request: Request) -> Result<Vec<u8>, Failure> {
+    let (parts, body) = request.into_parts();
+    check_type(&parts.headers)?;
     let reading = tokio::time::timeout(BODY_WAIT_MAX, Limited::new(body, BODY_BYTES_MAX).collect());
     match reading.await {
         Ok(Ok(read)) => Ok(read.to_bytes().to_vec()),

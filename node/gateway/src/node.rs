@@ -10,7 +10,7 @@ use skep_api::{Availability, CollectMap, NodeRole, Skew};
 use skep_wire::pb;
 
 use crate::api::Api;
-use crate::body::{Input, version};
+use crate::body::{Replacement, version};
 use crate::failure::Failure;
 use crate::filters::{Filters, Params, checked, flag, passes};
 use crate::generic::{self, GenericResource};
@@ -58,7 +58,7 @@ pub(crate) async fn update(
     State(api): State<Api>,
     Path(id): Path<String>,
     params: Params,
-    Input(given): Input<Given>,
+    Replacement(given): Replacement<Given>,
 ) -> Result<Response, Failure> {
     let (version, spec) = (version(&params, "node")?, given.read()?);
     let request = pb::UpdateNodeRequest { id, version, spec: Some(spec) };

@@ -14,7 +14,7 @@ use skep_api::{SecretBytes, TEMPLATE_DRIVER_LABEL, excerpt};
 use skep_wire::pb;
 
 use crate::api::Api;
-use crate::body::{Input, version};
+use crate::body::{Input, Replacement, version};
 use crate::failure::Failure;
 use crate::filters::{Filters, Params};
 use crate::json::{Json, Map, Meta};
@@ -96,7 +96,7 @@ pub(crate) async fn update(
     State(api): State<Api>,
     Path(id): Path<String>,
     params: Params,
-    Input(given): Input<Given>,
+    Replacement(given): Replacement<Given>,
 ) -> Result<(), Failure> {
     let (version, read) = (version(&params, kind.name())?, given.read(kind)?);
     let mut control = api.control();

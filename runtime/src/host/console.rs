@@ -45,6 +45,13 @@ pub trait Console: Send + Sync {
     }
 }
 
+/// As in Docker, a terminal is an `xterm` unless the variables already name its type.
+pub(crate) fn name_terminal(console: &dyn Console, variables: &mut Vec<(String, String)>) {
+    if console.terminals().contains(&true) && variables.iter().all(|(name, _)| name != "TERM") {
+        variables.push(("TERM".to_owned(), "xterm".to_owned()));
+    }
+}
+
 /// A writer to one of the console's outputs.
 pub(crate) fn output(
     console: &Arc<dyn Console>,

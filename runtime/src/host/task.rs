@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::StartError;
 use crate::host::children::{Family, Member};
+use crate::host::console::name_terminal;
 use crate::host::files::Tree;
 use crate::host::http::AppHandler;
 use crate::host::lifecycle::StopSignals;
@@ -86,7 +87,10 @@ impl Task {
         memory: Arc<MemoryBudget>,
         stops: StopSignals,
     ) -> Result<Self, StartError> {
-        let grant = plan.grant;
+        let mut grant = plan.grant;
+        if let Some(console) = &extension.console {
+            name_terminal(&**console, &mut grant.env);
+        }
         let cwd = if grant.cwd.is_empty() { "/".to_owned() } else { grant.cwd };
         let mut tree = Tree::new(plan.files.clone(), plan.dirs, &cwd)?;
         tree.add_ports(&extension.grant.devices, &plan.network)?;

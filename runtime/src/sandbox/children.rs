@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Sandbox;
 use crate::host::children::{self, Invocation, Program, Role, Start, TERMINATE};
+use crate::host::console::name_terminal;
 use crate::host::stdio::Streams;
 use crate::host::task::Task;
 use crate::trigger::http::{Handler, Visit};
@@ -52,6 +53,7 @@ impl Sandbox {
                 directory: String::new(),
             },
         };
+        name_terminal(&*console, &mut command.environment);
         for (name, value) in env {
             match value {
                 Some(value) => command.set_variable(&name, value),

@@ -61,20 +61,20 @@ fn check_streams(daemon: &Daemon, client: &str) -> Result<()> {
         r#"{client} exec -e B=2 -w /tmp app.1 sh -c 'echo "$(cat /note) $A $B $PWD"; echo bad >&2; exit 7' \
              2>errors || echo "code $? $(cat errors)"
            {client} exec app.1 cat < errors
-           (unset A; {client} exec -e A app.1 sh -c 'echo "${{A-unset}}"')
+           (unset A; {client} exec -e A app.1 sh -c 'echo "${{A-unset}} ${{TERM-unset}}"')
            {client} exec app.1 nothing 2>/dev/null || echo "code $?"
            head -c 3000000 /dev/urandom > sent
            {client} exec -i app.1 cat < sent | cmp - sent"#
     );
-    assert_eq!(shell(daemon, &script)?, "kept 1 2 /tmp\ncode 7 bad\nunset\ncode 127\n");
-    check_no_child_is_left(daemon, client, |endless| Ok(endless.client.kill()?))
+    assert_eq!(shell(daemon, &script)?, "kept 1 2 /tmp\ncode 7 bad\nunset unset\ncode 127\n");
+    Ok(())
 }
 
 fn check_terminal(client: &str) -> Result<()> {
     let mut user = on_terminal(&format!("{client} exec -it -e PS1='ready> ' app.1 sh"))?;
     user.answer("ready> ", "ct /notx\x7fe\x01\x1b[Ca\r")?;
-    user.answer("keptready> ", "echo $((6 * 7)); sleep 3000\r")?;
-    user.answer("42\r\n", "\x03")?;
+    user.answer("keptready> ", "echo $TERM $((6 * 7)); sleep 3000\r")?;
+    user.answer("xterm 42\r\n", "\x03")?;
     user.answer("^C\r\n", "echo status $?; cat > /typed\r")?;
     user.answer("status 130\r\n", "line\r\x04wc -c < /typed; exit 3\r")?;
     let shown = user.expect("echoe")?;
@@ -88,6 +88,7 @@ fn a_command_runs_in_a_task_and_ends_with_its_client_or_token() -> Result<()> {
     let daemon = with_app()?;
     let client = skep(&daemon)?;
     check_streams(&daemon, &client)?;
+    check_no_child_is_left(&daemon, &client, |endless| Ok(endless.client.kill()?))?;
     check_terminal(&client)?;
     let token = |line: &str| -> Result<String> {
         Ok(format!("SKEP_TOKEN={} {client}", shell(&daemon, &format!("skep {line}"))?.trim()))
@@ -130,7 +131,19 @@ fn dockers_own_client_runs_a_command_in_a_task() -> Result<()> {
     ensure!(refusal.contains("components have no users"), "{refusal}");
     shell(&daemon, &format!("{client} exec -d app.1 sh -c 'echo detached > /note'"))?;
     let note = || Ok(daemon.skep(&["exec", "app", "cat", "/note"])?.stdout);
-    wait_for("the detached command", note, |note| note == "detached\n").map(drop)
+    wait_for("the detached command", note, |note| note == "detached\n")?;
+
+    // The input ends only when the client is gone. The output is more than all buffers hold.
+    let script = "echo begun; cat; head -c 1000000 /dev/zero && echo outlived > /note";
+    let mut left = start(&format!("{client} exec -i app.1 sh -c '{script}'"))?;
+    left.expect("begun")?;
+    left.client.kill()?;
+    wait_for("the command whose client left", note, |note| note == "outlived\n")?;
+
+    let line = format!("{client} exec -it app.1 sh -c 'echo begun; cat; echo detached > /note'");
+    let mut user = on_terminal(&line)?;
+    user.answer("begun", "\x10\x11")?;
+    wait_for("the command after the detach keys", note, |note| note == "detached\n").map(drop)
 }
 
 #[test]
@@ -175,11 +188,15 @@ fn check_attached_run(client: fn(&Daemon) -> Result<String>) -> Result<()> {
     );
     assert_eq!(shell(&daemon, &script)?, "code 1\ncopy : 6000000\ncopy : 0\ntty : false false\n");
 
-    let mut user = on_terminal(&format!("{client} run --rm -it files:1 tty ask Name? wait"))?;
+    let mut user =
+        on_terminal(&format!("{client} run --rm -it files:1 tty env TERM ask Name? wait"))?;
     user.answer("Name?", "Adx\x7fa\r")?;
     user.answer("ask Name?: Ada\r\n", "\x03")?;
     let shown = user.expect("echoe")?;
-    ensure!(shown.contains("tty : true true\r\n") && shown.contains("code 130\r\n"), "{shown:?}");
+    ensure!(
+        shown.contains("true true\r\nenv TERM: xterm\r\n") && shown.contains("code 130\r\n"),
+        "{shown:?}"
+    );
     ensure!(shown.contains(" icanon iexten echo "), "the terminal is still raw: {shown:?}");
 
     // The task writes more than all buffers hold, to a client that is killed without having read it.
@@ -245,10 +262,10 @@ fn dockers_own_client_attaches_to_a_task_that_runs() -> Result<()> {
     let plain = "http://docker/containers/open/attach?stream=1&stdin=1";
     let refused = shell(&daemon, &format!("curl -s --unix-socket {socket} -X POST '{plain}'"))?;
     ensure!(refused.contains("needs an upgraded connection"), "{refused}");
-    // A service's task has only its log.
+    // A service's task has only its log, and ignores the request for input.
     shell(&daemon, "skep service create -q --name app --stop-grace-period 1ms files:1 wait")?;
     wait_for("the line", || shell(&daemon, "skep logs app"), |log| log.contains("waits"))?;
-    let attach = "http://docker/containers/app.1/attach?logs=1&stream=1&stdout=1";
+    let attach = "http://docker/containers/app.1/attach?logs=1&stream=1&stdin=1&stdout=1";
     let mut user = start(&format!("curl -sN --unix-socket {socket} -X POST '{attach}'"))?;
     user.expect("wait : waits\n")?;
     shell(&daemon, "skep service rm app")?;

@@ -48,7 +48,8 @@ pub(crate) async fn attach(
     let (stdout, stderr) = (flag(&params, "stdout"), flag(&params, "stderr"));
     let (has_past, follows) = (flag(&params, "logs"), flag(&params, "stream"));
     let settings = StandardStreams::of(spec);
-    let format = Format { is_raw: settings.is_some_and(|it| it.has_terminal), stdout, stderr };
+    let is_raw = settings.is_some_and(|it| it.has_terminal);
+    let format = Format { is_raw, stdout, stderr, is_probed: true };
     // As in Docker, a container without input ignores the client's.
     let has_input = flag(&params, "stdin") && settings.is_some_and(|it| it.has_input);
     let is_local = Source::of(&api).await?.is_local();
@@ -118,7 +119,7 @@ impl Attached {
         let input = match (has_input, settings.has_terminal) {
             (false, _) => Input::Nothing,
             (true, true) => Input::Keys,
-            (true, false) => Input::Lasting,
+            (true, false) => Input::Bytes,
         };
         Ok(Self { stream, input, reader: Reader::new(task.service), earlier })
     }

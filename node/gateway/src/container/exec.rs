@@ -1,5 +1,6 @@
 //! `docker exec`. Its requests arrive on separate connections, so the daemon remembers each command
 //! under a random ID. The ID grants no right: the start is a call of whichever user requests it.
+//! That call lasts as long as the command, also after the client has left.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -15,7 +16,7 @@ use skep_api::{Id, Task, excerpt, map_of};
 use skep_wire::pb;
 use skep_wire::task_stream::TaskStream;
 
-use super::upgrade::{self, Format, Streams, Upgrade, respond};
+use super::upgrade::{Format, Streams, Upgrade, respond};
 use super::{find, id_of};
 use crate::api::Api;
 use crate::body::Input;
@@ -109,6 +110,17 @@ pub(crate) async fn start(
     upgrade: Upgrade,
     Input(start): Input<Start>,
 ) -> Result<Response, Failure> {
+    // A client that leaves cancels only this wait.
+    let starting = tokio::spawn(run(api, id, start, (upgrade, version)));
+    starting.await.map_err(|it| skep_api::Error::internal(it.to_string()))?
+}
+
+async fn run(
+    api: Api,
+    id: String,
+    start: Start,
+    (upgrade, version): (Upgrade, RequestedVersion),
+) -> Result<Response, Failure> {
     let exec = with_exec(&id, |exec| {
         let before = exec.clone();
         if exec.phase == Phase::Created {
@@ -124,17 +136,13 @@ pub(crate) async fn start(
     let stream = exec.open(&api, false).await?;
     started.1 = Phase::Exited(CODE_FAILED);
     let has_input = exec.config.attach_stdin && upgrade.has_input() && !start.detach;
-    let input = match (has_input, exec.config.tty) {
-        (false, _) => upgrade::Input::Nothing,
-        (true, false) => upgrade::Input::Bytes,
-        (true, true) => upgrade::Input::Keys,
-    };
     let (stdout, stderr) = (exec.config.attach_stdout, exec.config.attach_stderr);
-    let format = Format { is_raw: start.tty, stdout, stderr };
+    // Docker's Go library takes 512 bytes of frames for the end of its wait.
+    let format = Format { is_raw: start.tty, stdout, stderr, is_probed: false };
     let serve = move |mut streams: Streams| async move {
-        let (code, reason) = match streams.relay(stream, input).await {
-            Ok(Ok(end)) => (end.exit_code, end.reason),
-            Ok(Err(failure)) | Err(failure) => (CODE_FAILED, failure.message().to_owned()),
+        let (code, reason) = match streams.relay_command(stream, has_input).await {
+            Ok(end) => (end.exit_code, end.reason),
+            Err(failure) => (CODE_FAILED, failure.message().to_owned()),
         };
         // The client requests the code as soon as the output ends.
         started.finish(code);

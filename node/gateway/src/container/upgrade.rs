@@ -14,8 +14,8 @@ use futures_util::{FutureExt, StreamExt, stream};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use skep_wire::pb;
-use skep_wire::task_stream::{TaskStream, pieces};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use skep_wire::task_stream::{INPUT_BYTES_MAX, TaskStream, pieces};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 
 use crate::failure::Failure;
@@ -47,15 +47,16 @@ pub(super) struct Format {
     pub(super) is_raw: bool,
     pub(super) stdout: bool,
     pub(super) stderr: bool,
+    /// Whether empty frames check that a client without output is still there.
+    pub(super) is_probed: bool,
 }
 
-/// What a client sends.
+/// What an attached client sends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Input {
     Nothing,
+    /// They are also delivered after the client has closed the connection.
     Bytes,
-    /// Bytes that are also delivered after the client has closed the connection.
-    Lasting,
     Keys,
 }
 
@@ -100,7 +101,11 @@ pub(super) fn respond<F: Future<Output = ()> + Send + 'static>(
         return (content_type, Body::from_stream(pieces(far))).into_response();
     };
     tokio::spawn(async move {
-        let Ok(connection) = upgrade.await else { return };
+        let Ok(connection) = upgrade.await else {
+            // The client has left already, so each write fails.
+            let (closed, _) = tokio::io::duplex(1);
+            return serve(Streams::new(tokio::io::empty(), closed, format)).await;
+        };
         let (reader, mut writer) = tokio::io::split(TokioIo::new(connection));
         // This has the daemon watch the connection. A failure shows again at the next write.
         drop(writer.write(&[]).await);
@@ -139,10 +144,8 @@ impl Streams {
         let (texts, mut received) = mpsc::channel(1);
         let printing = async {
             let printed = self.output.print(&mut received).await;
-            while kind == Input::Lasting
-                && let Some(text) = received.recv().await
-            {
-                tokio::time::sleep(DISCARD_PAUSE * text.data.len() as u32).await;
+            if kind == Input::Bytes {
+                discard(&mut received).await;
             }
             printed
         };
@@ -152,6 +155,38 @@ impl Streams {
             Err(status) if status.code() == tonic::Code::Aborted => Err(status.into()),
             ended => Ok(ended.map_err(Failure::from)),
         }
+    }
+
+    /// Connects the client to a command until that ends or is lost. If the client leaves first, the
+    /// command's input ends and its output is discarded.
+    pub(super) async fn relay_command(
+        &mut self,
+        stream: TaskStream,
+        has_input: bool,
+    ) -> Result<pb::TaskStreamEnd, Failure> {
+        let Self { input, output } = self;
+        // Each half of the connection is dropped once it has no use, which frees the listener's place.
+        let (read, unread) = if has_input { (Some(input), None) } else { (None, Some(input)) };
+        let input = stream::unfold(read, |read| async move {
+            let (reader, mut piece) = (read?, Vec::with_capacity(INPUT_BYTES_MAX));
+            if reader.read_buf(&mut piece).await.is_ok_and(|count| count > 0) {
+                return Some((Ok(piece), Some(reader)));
+            }
+            *reader = Box::new(tokio::io::empty());
+            None
+        })
+        .boxed();
+        let (texts, mut received) = mpsc::channel(1);
+        let printing = async {
+            if output.print(&mut received).await.is_err() {
+                output.writer = Box::new(tokio::io::sink());
+                if let Some(reader) = unread {
+                    *reader = Box::new(tokio::io::empty());
+                }
+                discard(&mut received).await;
+            }
+        };
+        tokio::join!(stream.relay(input, texts), printing).0.map_err(Failure::from)
     }
 
     /// Closing with unread input would reset the connection, and could discard the last output.
@@ -211,7 +246,9 @@ impl Output {
                 return Ok(result);
             }
             self.writer.write(&[]).await.map(drop).map_err(left)?;
-            self.write(!self.format.stdout, &[]).await?;
+            if self.format.is_probed {
+                self.write(!self.format.stdout, &[]).await?;
+            }
         }
     }
 
@@ -231,20 +268,24 @@ impl Output {
     }
 }
 
+async fn discard(texts: &mut mpsc::Receiver<pb::CommandText>) {
+    while let Some(text) = texts.recv().await {
+        tokio::time::sleep(DISCARD_PAUSE * text.data.len() as u32).await;
+    }
+}
+
 fn left(_: io::Error) -> Failure {
     Failure::invalid("the client has left")
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::AsyncReadExt;
-
     use super::*;
 
     #[tokio::test]
     async fn a_client_gets_frames_only_of_its_streams_until_it_leaves() {
         let (near, mut far) = tokio::io::duplex(64);
-        let format = Format { stderr: true, ..Format::default() };
+        let format = Format { stderr: true, is_probed: true, ..Format::default() };
         let mut output = Streams::new(tokio::io::empty(), near, format).output;
         output.write(false, b"unwanted").await.unwrap();
         let client = async move {
@@ -254,5 +295,15 @@ mod tests {
         };
         let (waited, ()) = tokio::join!(output.unless_left(std::future::pending::<()>()), client);
         assert!(waited.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_is_not_probed_gets_no_empty_frames() {
+        let (near, mut far) = tokio::io::duplex(1024);
+        let format = Format { stdout: true, ..Format::default() };
+        let mut output = Streams::new(tokio::io::empty(), near, format).output;
+        output.unless_left(tokio::time::sleep(PROBE_PERIOD * 100)).await.unwrap();
+        drop(output);
+        assert_eq!(far.read_to_end(&mut Vec::new()).await.unwrap(), 0);
     }
 }

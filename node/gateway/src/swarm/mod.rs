@@ -18,7 +18,7 @@ pub(crate) use self::info::{SwarmInfo, info};
 use self::cluster::Cluster;
 use self::preserved::{FORCE_ROTATE, Preserved};
 use crate::api::Api;
-use crate::body::{Input, version};
+use crate::body::{Input, Replacement, version};
 use crate::failure::Failure;
 use crate::filters::{Params, flag};
 use crate::json::Json;
@@ -103,7 +103,7 @@ pub(crate) async fn leave(
 pub(crate) async fn update(
     State(api): State<Api>,
     params: Params,
-    Input(mut given): Input<input::Spec>,
+    Replacement(mut given): Replacement<input::Spec>,
 ) -> Result<(), Failure> {
     let version = version(&params, "swarm")?;
     let rotates = Rotates::read(&params)?;

@@ -175,7 +175,7 @@ async fn bodies_are_json_of_bounded_size() {
     };
     for (kind, body, status, message) in [
         ("text/plain", b"{}".to_vec(), 400, "unsupported Content-Type header (text/plain)"),
-        ("application/json", b"".to_vec(), 400, "got EOF while reading request body"),
+        ("application/json", b" ".to_vec(), 400, "EOF while parsing"),
         ("application/json; charset=utf-8", b"{".to_vec(), 400, "invalid JSON"),
         ("application/json", b"[0,".repeat(150_000), 400, "more than 200000 values"),
         ("application/json", vec![b' '; 3 << 20], 413, "limit of 2097152 bytes"),
@@ -184,6 +184,22 @@ async fn bodies_are_json_of_bounded_size() {
         let (found, text) = post(kind, body).await;
         assert_eq!(found, status, "{text}");
         assert!(text.contains(message), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn a_body_may_be_missing_unless_it_replaces_a_spec() {
+    for (path, status, message) in [
+        ("/exec/none/start", 404, "No such exec instance"),
+        ("/swarm/update?version=1", 400, "got EOF while reading request body"),
+        ("/nodes/one/update?version=1", 400, "got EOF while reading request body"),
+        ("/secrets/one/update?version=1", 400, "got EOF while reading request body"),
+    ] {
+        let request = Request::post(path).body(Body::empty()).expect("a request");
+        let router = skep_gateway::router(active().serve());
+        let response = router.oneshot(request).await.expect("an answer");
+        let (found, text) = (response.status().as_u16(), text(response).await);
+        assert!(found == status && text.contains(message), "{path}: {found} {text}");
     }
 }
 
