@@ -27,8 +27,8 @@ func socket(ctx context.Context, network string, family, kind, protocol int, onl
 	}
 	at, to := toHost(local), toHost(remote)
 	if ip := IP(at.IP[:]); ip.IsUnspecified() {
-		// The task's networks have IPv4 addresses.
-		if !onlyIPv6 && (remote == nil || family == syscall.AF_INET) {
+		// A listener at `::` also gets IPv4. A UDP socket has one family, and the task's networks have IPv4.
+		if family == syscall.AF_INET || (kind == syscall.SOCK_DGRAM && remote == nil && !onlyIPv6) {
 			family = syscall.AF_INET
 			copy(ip, IPv4zero)
 		} else {
@@ -41,6 +41,8 @@ func socket(ctx context.Context, network string, family, kind, protocol int, onl
 	switch {
 	case kind == syscall.SOCK_DGRAM:
 		call, errno = "bind", skep.OpenUDP(unsafe.Pointer(&at), unsafe.Pointer(&to), out)
+	case remote == nil && isTaken(at, onlyIPv6):
+		call, errno = "bind", uint32(syscall.EADDRINUSE)
 	case remote == nil:
 		call, errno = "bind", listenOnHost(unsafe.Pointer(&at), out)
 	case at.Port != 0 || !IP(at.IP[:]).IsUnspecified():
@@ -66,7 +68,27 @@ func socket(ctx context.Context, network string, family, kind, protocol int, onl
 		fd.Close()
 		return nil, err
 	}
+	if isStream && remote == nil {
+		listeners[fd] = onlyIPv6
+	}
 	return fd, nil
+}
+
+// The open TCP listeners, and whether each is only for IPv6.
+var listeners = map[*netFD]bool{}
+
+// isTaken reports a conflict between an IPv4 listener and one for both families, which the node would allow.
+func isTaken(at skep.Address, onlyIPv6 bool) bool {
+	ip := IP(at.IP[:])
+	hasBoth := func(ip IP, onlyIPv6 bool) bool { return !onlyIPv6 && ip.Equal(IPv6unspecified) }
+	for fd, otherOnlyIPv6 := range listeners {
+		other := fd.laddr.(*TCPAddr)
+		overlaps := (hasBoth(ip, onlyIPv6) && other.IP.To4() != nil) || (hasBoth(other.IP, otherOnlyIPv6) && ip.To4() != nil)
+		if overlaps && other.Port == int(at.Port) {
+			return true
+		}
+	}
+	return false
 }
 
 func (fd *netFD) runControl(ctx context.Context, check control, local, remote sockaddr) error {
@@ -153,6 +175,7 @@ func (fd *netFD) Close() error {
 		fd.isAccepted = false
 		defer skep.Accepted.Add(-1)
 	}
+	delete(listeners, fd)
 	return fd.closeDescriptor()
 }
 

@@ -58,6 +58,19 @@ func contracts(*http.Request) (any, error) {
 	address, buffer := listener.Addr().String(), make([]byte, 9)
 	_, err := net.Listen("tcp", address)
 	expect("second listener", err, syscall.EADDRINUSE)
+	_, port, _ := net.SplitHostPort(address)
+	_, err = net.Listen("tcp4", ":"+port)
+	expect("second listener for IPv4", err, syscall.EADDRINUSE)
+	for _, host := range []string{"127.0.0.1", "::1", "0.0.0.0", "::"} {
+		client, err := net.Dial("tcp", net.JoinHostPort(host, port))
+		expect("a client of "+host, err, nil)
+		if err == nil {
+			server := must(listener.Accept())
+			holds("the address of a client of "+host, client.LocalAddr().String() == server.RemoteAddr().String())
+			client.Close()
+			server.Close()
+		}
+	}
 
 	near, far := connected(listener)
 	holds("addresses", near.LocalAddr().String() == far.RemoteAddr().String())
@@ -108,6 +121,11 @@ func contracts(*http.Request) (any, error) {
 	listener.Close()
 	_, err = net.Dial("tcp", address)
 	expect("closed port", err, syscall.ECONNREFUSED)
+	onlyIPv4 := must(net.Listen("tcp4", ":"+port))
+	_, err = net.Listen("tcp", ":"+port)
+	expect("second listener for both families", err, syscall.EADDRINUSE)
+	must(net.Listen("tcp6", ":"+port)).Close()
+	onlyIPv4.Close()
 
 	cancelled, cancel := context.WithCancel(context.Background())
 	cancel()
