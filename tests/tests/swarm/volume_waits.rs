@@ -58,8 +58,9 @@ fn a_missing_volume_is_awaited_until_it_is_attached_restored_or_abandoned() -> R
     enable_backups(&swarm)?;
     skep(&swarm, "backup now")?.ok()?;
     restart_without_disk(&mut swarm, "w1")?;
-    let cause = problem(&swarm, "volume-missing")?;
-    ensure!(cause.contains("`skep restore volume data@w1 --key-file FILE`"), "{cause}");
+    // Until the node is ready, the command names another.
+    let command = "`skep restore volume data@w1 --key-file FILE`";
+    wait_for(command, || problem(&swarm, "volume-missing"), |cause| cause.contains(command))?;
     skep(&swarm, "restore volume data@w1 --key-file key --force")?.ok()?;
     write_until_on(&swarm, "w1", &mut last)?;
 

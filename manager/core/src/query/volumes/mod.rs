@@ -301,9 +301,19 @@ impl<'a> Mounts<'a> {
             || view.volume(name, node).is_some_and(|it| self.may_use(&it))
     }
 
-    /// A volume of the slot that is not at its `home`.
+    /// A volume of the slot that is not at its `home`, and that an operator has not abandoned.
     pub(crate) fn scattered(&self, home: &Home) -> Option<Cow<'a, Volume>> {
-        self.volumes().into_iter().find(|it| !home.volumes.contains(&it.name))
+        let volumes = self.volumes();
+        let is_awaited = |it: &&Cow<'a, Volume>| {
+            !home.volumes.contains(&it.name) && !self.is_released(&volumes, it.node)
+        };
+        volumes.iter().find(is_awaited).cloned()
+    }
+
+    /// Whether an operator has allowed the slot to start without those of its `volumes` on `node`.
+    fn is_released(&self, volumes: &[Cow<'a, Volume>], node: Id<Node>) -> bool {
+        let mut here = volumes.iter().filter(|it| it.node == node && !it.released.is_empty());
+        here.any(|it| it.released.contains(&self.key()))
     }
 
     /// A volume for which the slot waits because another copy may be newer, and that copy's node.
@@ -313,10 +323,12 @@ impl<'a> Mounts<'a> {
         self.volumes().into_iter().find_map(|it| view.rival_of(&it).map(|rival| (it, rival)))
     }
 
-    /// The node of the volumes that the slot has used last.
+    /// The node of the volumes that the slot has used last. Abandoned ones count only if it has no others.
     pub(crate) fn home(&self) -> Option<Home> {
         let (view, key, volumes) = (self.view, self.key(), self.volumes());
-        let latest = volumes.iter().max_by_key(|it| (it.since_ns(&key), !view.is_lost(it.node)))?;
+        let latest = volumes.iter().max_by_key(|it| {
+            (!self.is_released(&volumes, it.node), it.since_ns(&key), !view.is_lost(it.node))
+        })?;
         let here = || volumes.iter().filter(|it| it.node == latest.node);
         let left = here().flat_map(|it| &it.earlier).filter(|it| it.is_missed());
         let present = view.node(latest.node).map(|node| &node.description.hostname);
@@ -326,7 +338,7 @@ impl<'a> Mounts<'a> {
             volumes: here().map(|it| it.name.clone()).collect(),
             since_ns: latest.since_ns(&key),
             is_binding: here().any(|it| it.binds(&key)),
-            is_released: here().any(|it| it.released.contains(&key)),
+            is_released: self.is_released(&volumes, latest.node),
             left: left.map(|it| it.node).collect(),
         })
     }
