@@ -129,6 +129,13 @@ pub struct GrantExtension {
     /// Whether the node reports the task's [outcomes](crate::RequestOutcomes), for a roll-out.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reports_requests: bool,
+    /// Whether an update has yet to accept the task's version. The task then fails if its health check
+    /// cannot run, or if its clients reach no listener.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_new_version: bool,
+    /// The ports to which the routes of the task's version lead; 0 for its default port.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub route_ports: BTreeSet<u16>,
     /// The task's part in its slot, if the node keeps that running while it is offline.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slot: Option<Box<crate::SlotGrant>>,

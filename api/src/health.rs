@@ -59,6 +59,10 @@ impl Healthcheck {
     pub const RETRIES_DEFAULT: u32 = 3;
     /// Docker's default of [`Self::start_interval`].
     pub const START_INTERVAL_DEFAULT: Duration = Duration::from_secs(5);
+    /// What to use instead of a check that cannot run.
+    pub const REMEDY: &str = "set `healthcheck.test` to [\"HTTP\", \"/path\"], [\"TCP\", \"8080\"] or a \
+                              line with `curl`, `wget`, `nc -z` or `pg_isready`; a check for a \
+                              process can be [\"NONE\"], because Skep sees every exit";
 
     /// The method, headers and body that the flags of a `curl` or `wget` test ask for. Every other
     /// test has the default request.
@@ -91,6 +95,30 @@ impl Healthcheck {
             }
             _ => None,
         }
+    }
+
+    /// Refuses a [command](Self::shell_command) that begins with a program which the task cannot have.
+    /// Any other missing program shows when the check runs.
+    pub fn check_program(&self, workload: Option<&Workload>) -> Result<()> {
+        let Some(command) = self.shell_command(workload) else { return Ok(()) };
+        let line = match command.as_slice() {
+            [shell, flag, line] if shell.ends_with("sh") && flag == "-c" => line,
+            words => &words[0],
+        };
+        let first = line.split([' ', '\t', '\n', ';', '|', '&', '>']).find(|it| !it.is_empty());
+        let path = first.unwrap_or_default();
+        // A path outside these directories is one of the project's scripts.
+        let name = ["/usr/local/bin/", "/usr/bin/", "/usr/sbin/", "/bin/", "/sbin/"]
+            .iter()
+            .find_map(|directory| path.strip_prefix(directory))
+            .unwrap_or(path);
+        let is_compiled =
+            workload.is_some_and(|it| !it.capabilities().contains(&capability::INTERPRETERS));
+        if MISSING.contains(&name) || (is_compiled && INTERPRETERS.contains(&name)) {
+            let message = format!("it cannot run, because a task has no `{name}`");
+            return Err(refused(&message, Self::REMEDY));
+        }
+        Ok(())
     }
 
     /// Like [`Self::resolve`], with [`Probe::Default`] in place of a [command](Self::shell_command).
@@ -159,6 +187,32 @@ impl Probe {
 /// The programs of a `CMD` that an interpreter cannot run itself.
 const NOT_INTERPRETED: [&str; 9] =
     ["sh", "ash", "bash", "dash", "curl", "wget", "nc", "pg_isready", "test"];
+
+/// The programs of Linux that checks often call, and that neither the shell nor a package supplies.
+const MISSING: [&str; 20] = [
+    "grpc_health_probe",
+    "kubectl",
+    "lsof",
+    "mariadb",
+    "mariadb-admin",
+    "mongosh",
+    "mysql",
+    "mysqladmin",
+    "netstat",
+    "nginx",
+    "nslookup",
+    "openssl",
+    "pgrep",
+    "pidof",
+    "ping",
+    "pkill",
+    "ps",
+    "psql",
+    "redis-cli",
+    "ss",
+];
+/// The programs that only the task of an interpreter has.
+const INTERPRETERS: [&str; 3] = ["node", "python", "python3"];
 
 /// The forms of a test, for hints.
 const FORMS: &str = "write it as [\"HTTP\", \"/path\"], [\"HTTP\", \"/path\", \"8080\"], \

@@ -184,7 +184,7 @@ pub use ordering::{CollectMap, OrderBy, map_of};
 pub use provenance::{Provenance, RevisionOrigin, RevisionSetbacks, Rollback, Save};
 pub use record::{Record, Records};
 pub use reference::Reference;
-pub use rollout::{Portion, RequestOutcomes, RolloutStage};
+pub use rollout::{LatestRequests, Portion, RequestOutcomes, RolloutStage};
 pub use route::{
     BasicAuth, ClientNetworks, Maintenance, PasswordFile, PasswordHash, PasswordScheme, RateLimit,
     RouteBackend, RoutePorts, RouteSpec, RouteTls, ServiceRoutes, normalize_url_path,

@@ -63,6 +63,32 @@ impl RequestOutcomes {
     }
 }
 
+/// Which of a task's last 63 requests have failed: one bit for each, the newest lowest, below a
+/// leading 1. Unlike totals, it shows an outage that has only just begun or ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct LatestRequests(pub u64);
+
+impl LatestRequests {
+    /// How many successes in a row show that earlier failures are over.
+    const RECOVERED_MIN: u32 = 32;
+
+    /// The same with one more request.
+    pub fn with(self, has_failed: bool) -> Self {
+        Self((self.0 & (1 << 63)) | (self.0.max(1) << 1) | u64::from(has_failed))
+    }
+
+    /// The last `count` requests, or all if there are fewer.
+    pub fn last(self, count: u32) -> RequestOutcomes {
+        let total = self.0.max(1).ilog2().min(count);
+        RequestOutcomes::new((self.0 & ((1 << total) - 1)).count_ones().into(), total.into())
+    }
+
+    /// Whether the task has served many requests since its last failure.
+    pub fn has_recovered(self) -> bool {
+        self.last(Self::RECOVERED_MIN) == RequestOutcomes::new(0, Self::RECOVERED_MIN.into())
+    }
+}
+
 impl AddAssign for RequestOutcomes {
     fn add_assign(&mut self, other: Self) {
         self.total = self.total.saturating_add(other.total);
@@ -109,9 +135,14 @@ impl RolloutStage {
         self.size == Some(Portion::share(100.0))
     }
 
+    /// The limit of an update without stages, and of a stage that states none.
+    pub fn default_failed_requests_limit() -> Portion {
+        Portion::share(FAILED_REQUESTS_DEFAULT)
+    }
+
     /// The share of a task's requests that may fail, beyond that of the previous version.
     pub fn failed_requests_limit(&self) -> Portion {
-        self.max_failed_requests.unwrap_or_else(|| Portion::share(FAILED_REQUESTS_DEFAULT))
+        self.max_failed_requests.unwrap_or_else(Self::default_failed_requests_limit)
     }
 
     /// Validates a label value without the rest of its spec.

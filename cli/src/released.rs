@@ -1,6 +1,5 @@
 //! The fallbacks for daemons of earlier releases. Each names the releases that it serves.
 
-pub(crate) mod health_scripts;
 pub(crate) mod history;
 pub(crate) mod stop;
 

@@ -84,6 +84,7 @@ pub use host::network::listener::{BACKLOG_MAX, Listener, ListenerHandle, listene
 #[doc(hidden)]
 pub use host::network::pipe::Backlog;
 pub use host::network::pipe::{PIPE_BUFFER_MAX, Pipe, PipeReader, PipeWriter};
+pub use host::network::requests::RequestCounter;
 pub use host::network::{Answerer, Connection, Network, NetworkError, Server};
 pub use host::otel::{Telemetry, TelemetrySignal};
 #[doc(hidden)]

@@ -149,3 +149,29 @@ fn flags_of_curl_and_wget_shape_the_request() {
     }
     assert_eq!(request("curl --json '{}' localhost").method.as_deref(), Some("POST"));
 }
+
+#[test]
+fn a_check_is_refused_only_if_it_begins_with_a_program_that_no_task_has() {
+    let workload = |platform: &str| Workload {
+        kind: WorkloadKind::Http,
+        platform: platform.to_owned(),
+        needs: Vec::new(),
+    };
+    let (compiled, interpreted) = (workload("wasip2"), workload("wasip3+apps,interpreters"));
+    for (test, expected) in [
+        (&["CMD-SHELL", " pgrep app && curl -f localhost"][..], [false, false]),
+        (&["CMD-SHELL", "/bin/ps|grep app"], [false, false]),
+        (&["CMD", "redis-cli", "ping"], [false, false]),
+        (&["CMD", "/bin/sh", "-c", "pidof app"], [false, false]),
+        (&["CMD", "python3", "-c", "pass"], [false, true]),
+        (&["CMD-SHELL", "./ping"], [true, true]),
+        (&["CMD-SHELL", "test -e /up || pgrep app"], [true, true]),
+        (&["CMD-SHELL", "curl localhost/ping"], [true, true]),
+        (&["NONE"], [true, true]),
+    ] {
+        let test = Vec::from_iter(test.iter().map(|word| (*word).to_owned()));
+        let check = Healthcheck { test, ..Healthcheck::default() };
+        let found = [&compiled, &interpreted].map(|it| check.check_program(Some(it)).is_ok());
+        assert_eq!(found, expected, "{:?}", check.test);
+    }
+}

@@ -12,8 +12,8 @@ pub(super) const TABLE: &[ServiceOption] = &[
         kind: Kind::Flag,
         default: Some("false"),
         example: "true",
-        help: "Lead the published TCP ports to the one port on which the task listens, even on \
-               loopback. `skep up` sets this for a \
+        help: "Lead the routes and published TCP ports to the one port on which the task listens, \
+               even on loopback. `skep up` sets this for a \
                [command without a compose file](start/component-projects.md#the-service).",
         change: OptionChange::ReplacesTasks,
         ..ROW

@@ -164,6 +164,12 @@ impl Group<'_> {
         }
         if !has_stages && (self.layout == Layout::Services || at == 0) {
             let (lines, end) = member.waiter.look(&service, &tasks, Instant::now());
+            if end == Some(End::Silent)
+                && member.waiter.after == After::Change
+                && let Some(error) = observe::failing_problem(self.client, &service, &tasks).await?
+            {
+                return Err(self.failed(&service, error).await);
+            }
             screen.show(&self.layout.lines(member.name, lines, reason))?;
             if end.is_some() {
                 let mut warnings = observe::volume_warnings(self.client, &service).await?;

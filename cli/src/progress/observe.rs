@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use skep_api::{
-    Dependency, DependencyCondition, Mode, MountKind, OrderBy, Service, Slot, Task, TaskState,
-    Verdict, map_of,
+    Dependency, DependencyCondition, Healthcheck, Mode, MountKind, OrderBy, Service, Slot, Task,
+    TaskState, UpdateFailureAction, UpdateState, Verdict, map_of,
 };
 use skep_wire::pb;
 
 use super::current::{by_slot, has_converged};
 use super::stall::is_under_way;
 use crate::client::Client;
-use crate::error::CliResult;
+use crate::error::{CliError, CliResult};
 use crate::waits::Waits;
 
 /// A service and its up-to-date tasks, except those of the [`returned_slots`].
@@ -71,6 +71,41 @@ pub(super) async fn held_warning(client: &Client, service: &Service) -> CliResul
         );
     Ok((is_held && !rollout.message.is_empty())
         .then(|| format!("{}; see `skep node targets`", rollout.message)))
+}
+
+/// The problem that makes a change a failure, although the service's tasks run.
+pub(super) async fn failing_problem(
+    client: &Client,
+    service: &Service,
+    tasks: &[Task],
+) -> CliResult<Option<CliError>> {
+    // Each of these problems shows in a task's status.
+    let Some(task) = tasks.iter().find(|it| it.is_wanted() && !it.status.err.is_empty()) else {
+        return Ok(None);
+    };
+    let is_first = service.previous.is_none() && service.update_status.is_none();
+    let has_continued = service.update_state() == Some(UpdateState::Completed)
+        && service
+            .spec
+            .update
+            .as_ref()
+            .is_some_and(|it| it.failure_action == UpdateFailureAction::Continue);
+    let name = &service.spec.name;
+    let problems = client.problems().list_problems(pb::ListProblemsRequest::default()).await?;
+    let own = problems.into_inner().problems.into_iter().filter(|it| it.object == *name);
+    let mut failures = own.filter_map(|problem| {
+        let hint = match problem.kind.as_str() {
+            "route-unreachable" => {
+                "listen on 0.0.0.0 at the route's `port`, or set `any_listener`".to_owned()
+            }
+            "health-check-unusable" if is_first => Healthcheck::REMEDY.to_owned(),
+            "requests-failing" if has_continued => format!("see `skep service logs {name}`"),
+            _ => return None,
+        };
+        let said = crate::escape::field(&task.status.err);
+        Some(CliError::new(format!("its tasks run, but {}\n{said}", problem.cause)).hint(hint))
+    });
+    Ok(failures.next())
 }
 
 /// The tasks of a service that pass `filter`.
@@ -153,7 +188,7 @@ pub(super) async fn dependencies_advance(client: &Client, names: &[String]) -> C
 
 #[cfg(test)]
 mod tests {
-    use skep_api::{Id, ServiceSpec, SpecVersion, TaskStatus, Time, UpdateState, UpdateStatus};
+    use skep_api::{Id, ServiceSpec, SpecVersion, TaskStatus, Time, UpdateStatus};
 
     use super::*;
 

@@ -5,7 +5,6 @@
 
 use std::path::Path;
 
-use skep_api::WorkloadKind;
 use skep_compose::{Compat, Interpolation, Warning, discover};
 use skep_wire::pb;
 
@@ -19,7 +18,6 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::objects::print_dry_run;
 use crate::progress::{self, After};
-use crate::released::health_scripts;
 use crate::{losses, out, registry_auth};
 
 pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
@@ -46,10 +44,8 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
         out::note("Ignoring --message: it needs feature level 8; upgrade every manager");
     }
     let survey = survey(client, args, &stack);
-    health_scripts::leave_out(client, &mut found.loaded.project, WorkloadKind::Command).await?;
     Box::pin(survey.check(&mut found)).await?;
     Box::pin(prepare_images(client, args, &mut found, &stack)).await?;
-    health_scripts::leave_out(client, &mut found.loaded.project, WorkloadKind::Http).await?;
     for warning in &found.loaded.warnings {
         out::note(warning.to_string().trim_end_matches('\n'));
     }

@@ -184,6 +184,8 @@ impl Inner {
         let mut faults = NodeFaults::default();
         faults.failing_requests = tasks(&report.failing_requests);
         faults.failing_triggers = tasks(&report.failing_triggers);
+        faults.unreachable_routes = tasks(&report.unreachable_routes);
+        faults.unusable_checks = tasks(&report.unusable_checks);
         faults.written_layers = tasks(&report.written_layers);
         faults.baseline_tasks = tasks(&report.baseline_tasks);
         faults.failing_devices.clone_from(&report.failing_devices);

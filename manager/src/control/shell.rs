@@ -26,13 +26,14 @@ impl Inner {
         Box::pin(self.install_shell()).await.map_err(|error| self.coded(error))
     }
 
-    /// The same for the services of a write whose tasks will be new. A health check alone fails the
-    /// write only if the caller has offered to supply the shell.
+    /// The same for the services of a write whose tasks will be new. A health check can use the shell
+    /// of another version, unless the caller has offered to supply this one's.
     pub(super) async fn require_shell(&self, changes: &[Change]) -> Result<()> {
         let Some(is_required) = self.shell_need(changes) else { return Ok(()) };
         let is_offered = self.offers_shell && self.stack.is_none();
+        let has_shell = self.group.reader().view().has_shell();
         match Box::pin(self.install_shell()).await {
-            Err(error) if is_required || is_offered => Err(error),
+            Err(error) if is_required || is_offered || !has_shell => Err(error),
             Err(error) => {
                 tracing::info!("a health check lacks this version's shell: {}", error.message);
                 Ok(())

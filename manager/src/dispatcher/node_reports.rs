@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use skep_api::{Id, Node, RequestOutcomes, Result, Task, VolumeReport};
+use skep_api::{Id, LatestRequests, Node, RequestOutcomes, Result, Task, VolumeReport};
 use skep_manager_core::{RequestTally, View, admit_volume_report};
 use skep_wire::pb;
 use skep_wire::pb::node_reports_server::{NodeReports, NodeReportsServer};
@@ -52,7 +52,7 @@ impl Dispatcher {
         RequestReportsServer::new(self.clone())
     }
 
-    /// Records the tasks that fail too many requests for their stage, until `end`.
+    /// Records the tasks that fail too many requests for their update, until `end`.
     pub(crate) async fn judge_requests(self, end: CancellationToken) {
         let mut moved = self.0.group.reader().watch();
         let judging = async {
@@ -126,7 +126,7 @@ impl RequestReports for Dispatcher {
                 let Ok(task) = row.task.parse() else { continue };
                 let all = RequestOutcomes::new(row.failed, row.total);
                 let earlier = RequestOutcomes::new(row.earlier_failed, row.earlier_total);
-                tally.report(&view, peer.node, task, all, earlier);
+                tally.report(&view, peer.node, task, (all, earlier), LatestRequests(row.latest));
             }
             pb::ReportRequestsResponse {}
         }))

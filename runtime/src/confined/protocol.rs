@@ -235,6 +235,7 @@ pub(super) enum Event {
 pub(super) struct Status {
     counters: [u64; 10],
     outcomes: skep_api::RequestOutcomes,
+    latest_requests: skep_api::LatestRequests,
     #[serde(deserialize_with = "bounded")]
     latencies: Vec<u64>,
     waits_to_write: bool,
@@ -277,6 +278,7 @@ impl Status {
         Self {
             counters,
             outcomes: stats.outcomes,
+            latest_requests: stats.latest_requests,
             latencies,
             waits_to_write: stats.waits_to_write,
             has_written_layer: stats.has_written_layer,
@@ -303,6 +305,7 @@ impl Status {
             has_written_layer: self.has_written_layer,
             events,
             outcomes: self.outcomes,
+            latest_requests: self.latest_requests,
         }
     }
 }

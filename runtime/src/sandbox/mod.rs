@@ -69,6 +69,8 @@ pub struct SandboxStats {
     pub events: u64,
     /// How its requests and events have ended.
     pub outcomes: RequestOutcomes,
+    /// The last of its HTTP requests.
+    pub latest_requests: skep_api::LatestRequests,
     /// Whether it has written outside its mounts.
     #[doc(hidden)]
     pub has_written_layer: bool,
@@ -256,6 +258,7 @@ impl Sandbox {
     pub fn stats(&self) -> SandboxStats {
         let mut outcomes = RequestOutcomes::default();
         self.triggers.iter().for_each(|trigger| outcomes += trigger.outcomes());
+        let latest_requests = self.triggers.iter().find_map(|trigger| trigger.latest_requests());
         SandboxStats {
             cpu: self.cpu_time(),
             throttled: self.throttled_time(),
@@ -265,6 +268,7 @@ impl Sandbox {
             waits_to_write: self.waits_to_write(),
             events: self.triggers.iter().map(|trigger| trigger.events_in_flight()).sum(),
             outcomes,
+            latest_requests: latest_requests.unwrap_or_default(),
             has_written_layer: self.task.extension.layer.as_ref().is_some_and(|it| it.is_written()),
         }
     }

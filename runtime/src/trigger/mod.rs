@@ -96,6 +96,11 @@ pub(crate) trait Running: Any + Send + Sync {
         RequestOutcomes::new(load.failed, load.served)
     }
 
+    /// Its last HTTP requests, if it serves any.
+    fn latest_requests(&self) -> Option<skep_api::LatestRequests> {
+        None
+    }
+
     /// Whether the task could be unloaded until its next HTTP request without missing anything.
     fn is_idle(&self) -> bool;
 

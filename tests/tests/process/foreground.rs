@@ -96,6 +96,28 @@ fn a_standalone_task_keeps_its_logs_and_files_until_it_is_removed() -> Result<()
 }
 
 #[test]
+fn a_standalone_task_waits_for_the_disk_with_its_files() -> Result<()> {
+    let mut daemon = Daemon::start_swarm()?;
+    daemon.load("files", "files:1")?;
+    let shows = |daemon: &Daemon, line: &str, text: &str| {
+        let shown = || daemon.skep(&Vec::from_iter(line.split(' ')))?.ok();
+        wait_for(text, shown, |it| it.contains(text)).map(drop)
+    };
+    let flags = "-d --name f --restart always -v /own --stop-grace-period 1ms";
+    let acts = "append /own/runs x cat /own/runs append /runs x cat /runs wait";
+    shows(&daemon, &format!("run {flags} files:1 {acts}"), "")?;
+    shows(&daemon, "logs f", "cat /runs: x")?;
+    daemon.stop()?;
+    let (mounted, away) = (daemon.data().join("worker/volumes"), daemon.dir().join("disk"));
+    fs::rename(&mounted, &away)?;
+    daemon.restart()?;
+    shows(&daemon, "service ps --no-trunc f", "waiting for its files")?;
+    fs::rename(&away, &mounted)?;
+    shows(&daemon, "logs f", "cat /own/runs: xx")?;
+    shows(&daemon, "logs f", "cat /runs: xx")
+}
+
+#[test]
 fn a_tenants_standalone_task_keeps_its_layer() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let ann = skep_tests::Tenant::create(&daemon, "ann", "", &["files"])?;

@@ -99,5 +99,6 @@ mod transcripts;
 mod triggers;
 mod up;
 mod update_windows;
+mod verdicts;
 mod workshop;
 mod write_back;

@@ -252,10 +252,11 @@ fn a_client_supplies_the_shell_but_a_tenant_cannot_and_prunes_keep_it() -> Resul
     daemon.add_shell_code()?;
     let tenant = Tenant::create(&daemon, "skep", "", &["files"])?;
     let flags = "--health-cmd false;false --health-interval 1ms --stop-grace-period 1ms";
-    let created =
-        tenant.run(&format!("service create -q --name skep_a {flags} skep/files wait"))?;
-    ensure!(created.stderr.contains("service skep_a does not run"), "{}", created.stderr);
-    created.ok()?;
+    let create =
+        |flags| tenant.run(&format!("service create -q --name skep_a {flags} skep/files wait"));
+    let refusal = create(flags)?.refused()?;
+    ensure!(refusal.contains("skep image shell"), "{refusal}");
+    create("--stop-grace-period 1ms")?.ok()?;
     let refusal = tenant.run("exec skep_a true")?.refused()?;
     ensure!(refusal.contains("skep image shell"), "{refusal}");
     let refusal = tenant.run(&format!("image load image.wasm -t {IMAGE}"))?.refused()?;
@@ -263,15 +264,7 @@ fn a_client_supplies_the_shell_but_a_tenant_cannot_and_prunes_keep_it() -> Resul
 
     let script = "skep image tag skep/files files:1
         skep service create -q --name app --health-cmd 'true;true' --health-interval 50ms files:1 wait
-        linux='pgrep app >/dev/null 2>&1 || exit 1'
-        skep service create --name linux --health-cmd \"$linux\" --health-interval 50ms files:1 wait >said 2>&1
-        grep 'warning.*counts as passed: pgrep: command not found' said
-        skep service ps --no-trunc linux | grep 'counts as passed: pgrep'
-        skep service logs linux 2>&1 | grep 'counts as passed: pgrep: command not found'
-        option='curl --http3 localhost 2>/dev/null || exit 1; true'
-        skep service create -q --name option --health-cmd \"$option\" --health-interval 50ms files:1 wait
-        skep service logs option 2>&1 | grep 'counts as passed: curl: the option --http3'
-        skep service rm app linux option; skep image prune -af; skep image ls";
+        skep service rm app; skep image prune -af; skep image ls";
     let images = shell(&daemon, script)?;
     ensure!(images.contains("skep-shell"), "{images}");
     Ok(())

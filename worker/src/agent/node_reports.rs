@@ -250,8 +250,9 @@ impl NodeReports {
             let mut changed = Vec::from_iter(tasks.into_iter().filter(|(id, it)| known(id) != *it));
             // A steady trickle of failures soon stops being urgent.
             let is_urgent = |(task, now): &(Id<Task>, WatchedRequests)| {
-                let before = known(task).all.failed;
-                now.all.failed.saturating_sub(before) > before / 8
+                let WatchedRequests { all: before, latest, .. } = known(task);
+                now.all.failed.saturating_sub(before.failed) > before.failed / 8
+                    || (before.failed > 0 && now.latest.has_recovered() && !latest.has_recovered())
             };
             changed.order_by_key(|row| !is_urgent(row));
             changed.truncate(REQUEST_ROWS_MAX);
@@ -279,6 +280,7 @@ impl NodeReports {
             failed: requests.all.failed,
             earlier_total: requests.earlier.total,
             earlier_failed: requests.earlier.failed,
+            latest: requests.latest.0,
         }));
         self.requests.clone().report_requests(pb::ReportRequestsRequest { tasks }).await.map(drop)
     }

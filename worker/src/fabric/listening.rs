@@ -88,10 +88,14 @@ pub(super) fn mismatch(targets: &[u16], listeners: &[SocketAddr]) -> String {
     let serves = |at: &SocketAddr| !at.ip().is_loopback() && targets.contains(&at.port());
     match targets.first() {
         Some(target) if !listeners.is_empty() && !listeners.iter().any(serves) => {
-            format!("the published port leads to port {target}, but {}", describe(listeners))
+            wrong_target(*target, listeners)
         }
         _ => String::new(),
     }
+}
+
+pub(super) fn wrong_target(target: u16, listeners: &[SocketAddr]) -> String {
+    format!("the published port leads to port {target}, but {}", describe(listeners))
 }
 
 /// Where a task listens, as a clause.

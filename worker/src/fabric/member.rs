@@ -1,6 +1,6 @@
 //! A local task as a network endpoint.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,16 +11,16 @@ use skep_api::{
     Id, NetworkGrant, Node, PortConfig, Protocol, PublishMode, Service, Task, WorkloadKind,
 };
 use skep_runtime::{
-    Connection, Datagram, Inbox, Listener, ListenerHandle, NetworkError, Output, Pipe, inbox,
-    listener,
+    Connection, Datagram, Inbox, Listener, ListenerHandle, NetworkError, Output, Pipe,
+    RequestCounter, inbox, listener,
 };
 use tokio::net::UdpSocket;
-use tokio::sync::Notify;
+use tokio::sync::watch;
 
 use super::datagrams::{Flow, Port, ReplyPath};
 use super::listening::{self, Diagnostics};
 use crate::ingress::balance::Load;
-use crate::mesh::To;
+use crate::mesh::{Origin, To};
 use crate::tasks::engine::{RequestPermit, Running};
 
 /// The accept backlog until a guest sets one; Linux's default.
@@ -45,8 +45,10 @@ pub(crate) struct Member {
     /// The permits for connections to the Docker API, if the task is granted it.
     pub(super) docker_api: std::sync::OnceLock<Arc<tokio::sync::Semaphore>>,
     has_served: Arc<AtomicBool>,
-    /// Signals a new listener.
-    listens: Notify,
+    /// The requests that others have sent to its sockets.
+    pub(crate) requests: Arc<RequestCounter>,
+    /// Signals a new listener, or other routes.
+    changes: watch::Sender<()>,
     state: Mutex<State>,
 }
 
@@ -58,6 +60,7 @@ struct State {
     last_port: u16,
     has_left: bool,
     any_listener: bool,
+    route_ports: BTreeSet<u16>,
 }
 
 impl Member {
@@ -78,7 +81,8 @@ impl Member {
             diagnostics: Diagnostics::default(),
             docker_api: std::sync::OnceLock::new(),
             has_served: Arc::default(),
-            listens: Notify::new(),
+            requests: Arc::default(),
+            changes: watch::Sender::new(()),
             state: Mutex::default(),
         }
     }
@@ -90,10 +94,9 @@ impl Member {
 
     /// Explains that the health check lacks a program, which `cause` names.
     pub(crate) fn log_skipped_check(&self, cause: &str) {
-        self.diagnostics
-            .write("the health check cannot run, and counts as passed".to_owned(), || {
-                format!("{cause}; give the service a check that the shell can run")
-            });
+        self.diagnostics.write("the health check cannot run".to_owned(), || {
+            format!("{cause}; give the service a check that the shell can run")
+        });
     }
 
     /// Whether it has accepted a connection or request of a client or another task.
@@ -106,9 +109,41 @@ impl Member {
         self.state.lock().any_listener = is_set;
     }
 
-    /// Completes when the task has begun to listen somewhere since the last call.
-    pub(crate) async fn new_listener(&self) {
-        self.listens.notified().await;
+    /// Sets the ports to which its routes lead; 0 is its default port. Returns whether they are new.
+    pub(crate) fn set_route_ports(&self, ports: &BTreeSet<u16>) -> bool {
+        let before = std::mem::replace(&mut self.state.lock().route_ports, ports.clone());
+        self.changes.send_if_modified(|()| before != *ports)
+    }
+
+    /// Signals each later listener, and each change of its routes.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    /// Why the clients of one of its routes get no connection, if they do not.
+    pub(crate) fn unreachable_route(&self) -> Option<String> {
+        let stated = self.state.lock().route_ports.clone();
+        let port = stated.into_iter().find(|port| !self.accepts(self.routed_port(*port)))?;
+        let listeners = listening::describe(&self.state.lock().addresses());
+        Some(match port {
+            0 if self.ports.is_empty() => format!("a route reaches no listener: {listeners}"),
+            _ => format!("a route leads to port {}, but {listeners}", self.routed_port(port)),
+        })
+    }
+
+    /// Why the clients of all its published TCP ports get no connection, if they do not.
+    pub(crate) fn unreachable_ports(&self) -> Option<String> {
+        let mut published = self.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
+        let first = published.clone().next()?.target;
+        published
+            .all(|port| !self.accepts(port.target))
+            .then(|| listening::wrong_target(first, &self.state.lock().addresses()))
+    }
+
+    /// Whether an outside client gets a connection to `port`.
+    fn accepts(&self, port: u16) -> bool {
+        let (to, state) = (SocketAddr::new(self.any_addr(), port), self.state.lock());
+        state.http.is_some() || state.listener(to).is_some() || state.sole_listener().is_some()
     }
 
     /// Where the task listens, as a clause, if it does.
@@ -172,7 +207,7 @@ impl Member {
         };
         let (handle, listener) = listener(SocketAddr::new(ip, port), BACKLOG_DEFAULT);
         state.listeners.entry(port).or_default().push(handle);
-        self.listens.notify_one();
+        self.changes.send_replace(());
         Ok(listener)
     }
 
@@ -249,18 +284,18 @@ impl Member {
 
     /// A connection from `peer` to `to`, an address of this task; none if nothing listens there.
     pub(crate) fn accept(&self, to: SocketAddr, peer: SocketAddr) -> Option<Pipe> {
-        self.offer(to, peer, None)
+        self.offer(to, peer, false)
     }
 
-    fn offer(
-        &self,
-        to: SocketAddr,
-        peer: SocketAddr,
-        accepted: Option<Arc<AtomicBool>>,
-    ) -> Option<Pipe> {
+    /// `is_other` is false for the task itself and for its health check.
+    fn offer(&self, to: SocketAddr, peer: SocketAddr, is_other: bool) -> Option<Pipe> {
         let (near, far) = Pipe::pair();
         if let Some(handle) = self.state.lock().listener(to) {
+            if is_other {
+                near.count_requests(self.requests.clone());
+            }
             let connection = Connection { pipe: far, local: to, peer };
+            let accepted = is_other.then(|| self.has_served.clone());
             return handle.offer_and_note(connection, accepted).ok().map(|()| near);
         }
         // A handler that calls `localhost` on another port means a database, not itself.
@@ -299,10 +334,12 @@ impl Member {
     }
 
     /// Like [`Self::accept`], for a client or another task. A wrong port is logged.
-    pub(super) fn accept_other(&self, to: SocketAddr, peer: SocketAddr) -> Option<Pipe> {
-        let offer = |to| self.offer(to, peer, Some(self.has_served.clone()));
+    pub(super) fn accept_other(&self, to: SocketAddr, from: Origin) -> Option<Pipe> {
+        let offer = |to| self.offer(to, from.addr(), true);
         let pipe = offer(to).or_else(|| {
-            self.ports.iter().find(|it| (it.protocol, it.target) == (Protocol::Tcp, to.port()))?;
+            let is_target =
+                |it: &PortConfig| (it.protocol, it.target) == (Protocol::Tcp, to.port());
+            (from.is_routed() || self.ports.iter().any(is_target)).then_some(())?;
             let at = self.state.lock().sole_listener()?;
             let ip = if at.ip().is_unspecified() { to.ip() } else { at.ip() };
             offer(SocketAddr::new(ip, at.port()))

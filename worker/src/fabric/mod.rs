@@ -234,7 +234,7 @@ impl Fabric {
             return Some(TaskConnection::Http(visit));
         }
         let addr = target.addr.unwrap_or_else(|| member.any_addr());
-        member.accept_other(SocketAddr::new(addr, port), origin.addr()).map(TaskConnection::Pipe)
+        member.accept_other(SocketAddr::new(addr, port), origin).map(TaskConnection::Pipe)
     }
 }
 

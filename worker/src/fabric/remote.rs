@@ -91,7 +91,7 @@ impl Fabric {
                     if let Some(visit) = member.http(at.port()) {
                         return Ok(Taken::Http { visit, peer, turn });
                     }
-                    let pipe = member.accept_other(at, peer).ok_or(Refusal::NoListener)?;
+                    let pipe = member.accept_other(at, call.origin).ok_or(Refusal::NoListener)?;
                     return Ok(Taken::Listener { pipe, turn });
                 }
                 Verdict::Refused(refusal) => return Err(refusal),

@@ -281,15 +281,25 @@ async fn each_family_has_its_own_listener_and_one_at_any_ipv6_address_serves_bot
 }
 
 #[tokio::test]
-async fn with_any_listener_a_published_port_leads_to_the_only_listener() {
+async fn with_any_listener_a_published_port_or_route_leads_to_the_only_listener() {
     let (_fabric, tasks) = world();
     let Member { task, service, networks, .. } = &**tasks[1].member();
     let port = skep_api::PortConfig { target: 80, ..Default::default() };
     let member = Member::new((*task, *service, Arc::default()), networks.clone(), vec![port]);
-    let accepts = |port| member.accept_other(at(FRONT, 21, port), at(FRONT, 11, 1)).is_some();
+    let client = |published| Origin::Client {
+        addr: at(FRONT, 11, 1),
+        protocol: skep_api::Protocol::Tcp,
+        published,
+    };
+    let accepts = |port| member.accept_other(at(FRONT, 21, port), client(8080)).is_some();
+    let routes = |port| member.accept_other(at(FRONT, 21, port), client(0)).is_some();
+    member.set_route_ports(&[81].into());
     let _first = member.listen(([127, 0, 0, 1], 9000).into()).expect("listens");
-    assert!(!accepts(80));
+    assert!(!accepts(80) && !routes(81));
+    let fault = member.unreachable_route().expect("a fault");
+    assert!(fault.starts_with("a route leads to port 81, but the task listens only on 127.0.0.1"));
     member.set_any_listener(true);
+    assert!(routes(81) && member.unreachable_route().is_none());
     assert!(accepts(80) && !accepts(81) && !accepts(9000));
     assert_eq!(member.port_mismatch(), "");
     let _second = member.listen(([127, 0, 0, 1], 9001).into()).expect("listens");

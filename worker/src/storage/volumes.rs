@@ -12,6 +12,7 @@ mod checks;
 mod fill;
 mod inventory;
 mod kept;
+mod kept_marks;
 mod layers;
 mod moves;
 mod owners;

@@ -100,7 +100,13 @@ fn not_running(task: Id<Task>) -> Error {
 }
 
 impl ShellCheck {
-    pub(super) async fn run(&self, running: &dyn Running, member: &Member) -> Result<(), String> {
+    /// A check that cannot run says nothing about the task, so it fails only a new version.
+    pub(super) async fn run(
+        &self,
+        running: &dyn Running,
+        member: &Member,
+        is_new_version: bool,
+    ) -> Result<(), String> {
         let (output, _calls) = (Arc::new(CapturedOutput::default()), member.allow_own_calls());
         let mut request = ChildRequest::new(self.command.clone(), output.clone());
         (request.shell, request.is_health_check) = (Some(self.shell.clone()), true);
@@ -108,15 +114,16 @@ impl ShellCheck {
         request.env.push(("TASK_HEALTH_CHECK".to_owned(), Some("1".to_owned())));
         let child = running.spawn(request).await.map_err(|error| error.message)?;
         match child.wait().await {
-            // A check that was written for Linux says nothing about this task.
             Outcome::Exited(127) => {
                 let text = output.text();
                 let cause = skep_api::excerpt(text.lines().last().unwrap_or("exit code 127"));
                 let cause = cause.escape_debug().to_string();
                 member.log_skipped_check(&cause);
-                self.notice.get_or_init(|| {
-                    format!("its health check cannot run, and counts as passed: {cause}")
-                });
+                let notice = format!("its health check cannot run: {cause}");
+                if is_new_version {
+                    return Err(notice);
+                }
+                self.notice.get_or_init(|| notice);
                 Ok(())
             }
             outcome => check_result((outcome, output.text())),

@@ -1,6 +1,14 @@
-//! Runs a task's health checks on the core's schedule.
+//! Runs a task's health checks on the core's schedule, and waits for the listeners of a server.
+//!
+//! | the task | of a new version | of one that is rolled out |
+//! |---|---|---|
+//! | has a check that cannot run | fails that check | passes it, with a notice |
+//! | has a route that reaches none of its listeners | is unhealthy after [`OTHER_LISTENER_WAIT_MAX`] | runs after that time |
+//! | ... and has no listener | stays starting | runs after [`FIRST_LISTENER_WAIT_MAX`] |
+//! | listens on none of its published TCP ports | as for a route | runs at once |
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
@@ -27,6 +35,10 @@ const BODY_MAX: usize = 64 << 10;
 const OUTPUT_MAX: usize = 4096;
 /// The most characters shown of a failed response's first line, in a `service ps` column.
 const LINE_CHARS_MAX: usize = 200;
+/// How long a server may take to listen at all. It may migrate a database first.
+const FIRST_LISTENER_WAIT_MAX: Duration = Duration::from_secs(60);
+/// How long it may then take to open a further listener.
+const OTHER_LISTENER_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// A `CMD` with `curl` or `wget` is a request also for a command. As its arguments, those words
 /// would start a second server.
@@ -42,6 +54,8 @@ pub(crate) struct Patient {
     pub(crate) running: Arc<dyn Running>,
     /// It replaces the probe.
     pub(crate) in_shell: Option<ShellCheck>,
+    /// Whether an update depends on its start.
+    pub(crate) is_new_version: bool,
 }
 
 /// What the checks of a run have found.
@@ -54,7 +68,12 @@ pub(crate) struct Finding {
 }
 
 /// Checks until the task is unhealthy. Reports each change of its state or notice.
-pub(crate) async fn watch(grant: HealthGrant, patient: Patient, report: impl AsyncFn(Finding)) {
+pub(crate) async fn watch(
+    grant: Option<HealthGrant>,
+    mut patient: Patient,
+    report: impl AsyncFn(Finding),
+) {
+    let Some(grant) = grant else { return report(patient.first_verdict().await).await };
     let mut health = Health::new(clock::steady());
     let mut said = String::new();
     while let Some(at) = health.ask_at(&grant) {
@@ -71,20 +90,48 @@ pub(crate) async fn watch(grant: HealthGrant, patient: Patient, report: impl Asy
             said = shorten(error);
         }
         let notice = patient.notice();
-        if health.state != before || notice != noticed {
+        if (before, health.state) == (HealthState::Starting, HealthState::Healthy) {
+            let found = patient.first_verdict().await;
+            (health.state, patient.is_new_version) = (found.state, false);
+            report(found).await;
+        } else if health.state != before || notice != noticed {
             report(Finding { state: health.state, said: said.clone(), notice }).await;
         }
     }
 }
 
 impl Patient {
+    /// Why the clients that the task must serve get no connection, if they do not.
+    pub(crate) fn unreachable(&self) -> Option<String> {
+        let ports = || self.member.unreachable_ports().filter(|_| self.is_new_version);
+        self.member.unreachable_route().or_else(ports)
+    }
+
+    /// The state of a task that has passed its first check, or has none.
+    async fn first_verdict(&self) -> Finding {
+        let (mut changes, mut state) = (self.member.changes(), HealthState::Healthy);
+        while self.unreachable().is_some() {
+            let limit = match self.member.listeners() {
+                Some(_) => OTHER_LISTENER_WAIT_MAX,
+                // The update's start deadline applies, which interrupts no migration.
+                None if self.is_new_version => Duration::MAX,
+                None => FIRST_LISTENER_WAIT_MAX,
+            };
+            if tokio::time::timeout(limit, changes.changed()).await.is_err() {
+                state = if self.is_new_version { HealthState::Unhealthy } else { state };
+                break;
+            }
+        }
+        Finding { state, said: self.unreachable().unwrap_or_default(), notice: self.notice() }
+    }
+
     fn notice(&self) -> String {
         self.in_shell.as_ref().and_then(|check| check.notice.get().cloned()).unwrap_or_default()
     }
 
     async fn ask(&self, probe: &Probe) -> Result<(), String> {
         if let Some(check) = &self.in_shell {
-            return check.run(&*self.running, &self.member).await;
+            return check.run(&*self.running, &self.member, self.is_new_version).await;
         }
         let of_trigger = (*probe == Probe::Default).then(|| self.running.default_probe());
         match of_trigger.as_ref().unwrap_or(probe) {

@@ -7,8 +7,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use skep_api::{Assignment, Bytes, CollectMap, Id, RequestOutcomes, Service, Task};
-use skep_runtime::{RequestCounts, SandboxStats};
+use skep_api::{Assignment, Bytes, CollectMap, Id, LatestRequests, RequestOutcomes, Service, Task};
+use skep_runtime::{RequestCounter, RequestCounts, SandboxStats};
 use tokio::sync::Notify;
 
 use crate::tasks::engine::Running;
@@ -79,6 +79,7 @@ pub(crate) struct WatchedRequests {
     pub(crate) all: RequestOutcomes,
     /// Those that preceded the roll-out.
     pub(crate) earlier: RequestOutcomes,
+    pub(crate) latest: LatestRequests,
 }
 
 /// A shared handle to the list of this node's tasks.
@@ -94,6 +95,8 @@ pub(crate) struct Present {
 struct State {
     /// The running tasks. Only the supervisor keeps them alive.
     running: BTreeMap<Id<Task>, Weak<dyn Running>>,
+    /// The requests that they serve on their own sockets.
+    on_sockets: BTreeMap<Id<Task>, Arc<RequestCounter>>,
     /// The images of running and starting tasks.
     images: BTreeMap<Id<Task>, String>,
     /// The images of the updates that wait.
@@ -131,8 +134,14 @@ impl Present {
         past.or_insert_with(|| Box::new(Past { name: name(), ..Past::default() }));
     }
 
-    pub(crate) fn started(&self, task: Id<Task>, running: &Arc<dyn Running>) {
+    pub(crate) fn started(
+        &self,
+        task: Id<Task>,
+        running: &Arc<dyn Running>,
+        on_sockets: Arc<RequestCounter>,
+    ) {
         let mut state = self.lock();
+        state.on_sockets.insert(task, on_sockets);
         state.running.insert(task, Arc::downgrade(running));
         if state.watched.contains_key(&task) {
             self.watch_began.notify_one();
@@ -145,13 +154,16 @@ impl Present {
     /// Adds a stopped task's usage to its service's total. Call it while the sandbox exists.
     pub(crate) fn ended(&self, task: Id<Task>) {
         let mut state = self.lock();
+        if let Some(watched) = state.watched.get(&task).map(|it| state.with_run(task, *it)) {
+            state.watched.insert(task, watched);
+        }
+        state.on_sockets.remove(&task);
         let running = state.running.remove(&task).and_then(|running| running.upgrade());
         if let Some(running) = &running
             && let Some(sandbox) = &running.stats()
             && let Some(past) = state.past_of(task)
         {
             past.load.add_used(sandbox);
-            state.watched.entry(task).and_modify(|watched| watched.all += sandbox.outcomes);
         }
     }
 
@@ -174,7 +186,7 @@ impl Present {
     /// Includes a task in [`Self::watched_requests`], until it is unwatched or forgotten.
     pub(crate) fn watch(&self, task: Id<Task>) {
         let mut state = self.lock();
-        let earlier = state.outcomes(task);
+        let earlier = state.with_run(task, WatchedRequests::default()).all;
         state.watched.entry(task).or_insert(WatchedRequests { earlier, ..Default::default() });
         self.watch_began.notify_one();
     }
@@ -187,8 +199,13 @@ impl Present {
     pub(crate) fn watched_requests(&self) -> (BTreeMap<Id<Task>, WatchedRequests>, bool) {
         let state = self.lock();
         let mut tasks = state.watched.clone();
-        tasks.iter_mut().for_each(|(task, watched)| watched.all += state.outcomes(*task));
+        tasks.iter_mut().for_each(|(task, watched)| *watched = state.with_run(*task, *watched));
         (tasks, state.watched.keys().any(|task| state.running.contains_key(task)))
+    }
+
+    /// How the requests of a task's current run have ended.
+    pub(crate) fn outcomes(&self, task: Id<Task>) -> RequestOutcomes {
+        self.lock().with_run(task, WatchedRequests::default()).all
     }
 
     /// Completes when a watched task may have begun to run since the last call.
@@ -260,10 +277,16 @@ impl Present {
 }
 
 impl State {
-    /// How the requests of a task's current run have ended.
-    fn outcomes(&self, task: Id<Task>) -> RequestOutcomes {
+    /// `requests` with those of the task's current run.
+    fn with_run(&self, task: Id<Task>, mut requests: WatchedRequests) -> WatchedRequests {
         let stats = self.running.get(&task).and_then(|running| running.upgrade()?.stats());
-        stats.unwrap_or_default().outcomes
+        let on_sockets = self.on_sockets.get(&task).map(|it| (it.outcomes(), it.latest()));
+        let of_handler = stats.map(|it| (it.outcomes, it.latest_requests));
+        for (all, latest) in on_sockets.into_iter().chain(of_handler).filter(|it| it.0.total > 0) {
+            requests.all += all;
+            requests.latest = latest;
+        }
+        requests
     }
 
     fn loads(&self) -> BTreeMap<Id<Service>, ServiceLoad> {

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use skep_api::{
     Assignment, AssignmentItem, Assignments, AssignmentsKind, Error, ErrorKind, HealthGrant, Id,
-    Node, NodeConditions, Service, Task, TaskReport, TaskState, TaskStatus, Time, WorkloadKind,
+    Node, NodeConditions, Service, Task, TaskReport, TaskStatus, Time, WorkloadKind,
 };
 use skep_runtime::{Outcome, lock_secret};
 use skep_store::NodeStores;
@@ -148,6 +148,8 @@ struct Entry {
     trigger_notice: String,
     /// Why the run does not serve its published ports.
     mismatch: String,
+    /// Why one of its routes reaches no listener.
+    unreachable_route: Option<String>,
     /// Why its health check passes without running.
     unchecked: String,
     /// Dropping it releases the devices of the run.
@@ -298,16 +300,11 @@ impl<E: Engine> Supervisor<E> {
                     self.tasks.entry(*id).or_insert_with(|| Box::new(Entry::new(task, contact)));
                 entry.seen.stop_grace = task.grant.stop_grace;
                 let extension = self.wanted.extension(*id).unwrap_or_default();
-                entry.labels.extend(extension.labels);
+                entry.labels.extend(extension.labels.clone());
                 self.parts.fabric.outside().regrant(*id, &task.grant);
                 self.parts.fabric.outside().close_denied(*id, &task.grant, task.desired);
                 self.retain_image(task);
-                // A task that stops loses its extension, and its counts may not be reported yet.
-                if extension.reports_requests {
-                    self.parts.present.watch(*id);
-                } else if task.desired <= TaskState::Running {
-                    self.parts.present.unwatch(*id);
-                }
+                self.follow_extension(*id, task.desired, &extension);
             }
             self.schedules.follow(&self.wanted, *id);
             self.watch_cpu(*id);
@@ -540,6 +537,7 @@ impl Entry {
             has_baseline_code: false,
             trigger_notice: String::new(),
             mismatch: String::new(),
+            unreachable_route: None,
             unchecked: String::new(),
             serial_ports: None,
         }

@@ -1,17 +1,18 @@
 //! What a service runs in the shell: its entry script, or its health check.
 //!
-//! A task cannot start without its entry script. Its health script is left out with a warning where
-//! there is no shell, because 0.6.0 deployed many such services.
+//! A task cannot start without its entry script. A health script that cannot run is refused in a new
+//! version, and is a problem of one that is rolled out.
 
 use skep_api::levels::CHILDREN_LEVEL;
 use skep_api::variables::SKEP_ENTRY_SCRIPT;
 use skep_api::{
-    ComponentSpec, ExternalServer, Healthcheck, Node, Probe, Result, Service, Task, WorkloadKind,
-    capability,
+    ComponentSpec, Error, ExternalServer, Healthcheck, Node, Probe, Result, Service, Task,
+    WorkloadKind, capability,
 };
 
-use crate::state::View;
+use crate::query::outdated::tasks_differ;
 use crate::state::image_defaults::ImageDefaults;
+use crate::state::{NodeFaults, View};
 
 /// Whether the tasks of a service use the shell.
 #[doc(hidden)]
@@ -19,9 +20,14 @@ pub fn runs_in_shell(service: &Service) -> bool {
     has_entry_script(&service.spec.task.component) || health_script(service).is_some()
 }
 
-/// Refuses a service that an earlier release could not run, while one may lead.
+/// Refuses a health script that is known not to run, and a service that an earlier release could not
+/// run, while one may lead.
 #[doc(hidden)]
 pub fn admit_shell_use(view: &View, service: &Service) -> Result<()> {
+    admit_health_script(view, service).map_err(|error| Error {
+        message: format!("service {}: {}", service.spec.name, error.message),
+        ..error
+    })?;
     let kind = service.workload.as_ref().map_or(WorkloadKind::Command, |it| it.kind);
     let is_probe = |check: Healthcheck| {
         Probe::parse(&check.test).is_ok_and(|it| it.is_none_or(|it| it.for_kind(kind).is_ok()))
@@ -35,6 +41,43 @@ pub fn admit_shell_use(view: &View, service: &Service) -> Result<()> {
     };
     let what = format!("the {script} script of service {}", service.spec.name);
     super::capabilities::check_level(view, &what, CHILDREN_LEVEL)
+}
+
+/// A write that replaces no task, or that returns to the previous spec, needs no working check.
+fn admit_health_script(view: &View, service: &Service) -> Result<()> {
+    let Some(check) = health_script(service) else { return Ok(()) };
+    let Some(stored) = view.service(service.id) else {
+        return check.check_program(service.workload.as_ref());
+    };
+    let is_rollback = service.update_state() == Some(skep_api::UpdateState::RollbackStarted);
+    if is_rollback || !tasks_differ(&stored.spec, &service.spec) {
+        return Ok(());
+    }
+    check.check_program(service.workload.as_ref())?;
+    let is_same = stored.spec.task.component.image == service.spec.task.component.image
+        && health_script(stored).is_some_and(|it| it.test == check.test);
+    let is_reported = |task: &Task| {
+        task.is_wanted()
+            && crate::query::outdated::is_up_to_date(view, stored, task)
+            && NodeFaults::around(view, task)
+                .is_some_and(|it| it.unusable_checks.contains(&task.id))
+    };
+    if is_same && view.tasks_of(service.id).any(is_reported) {
+        let name = &service.spec.name;
+        let message =
+            format!("health check: it cannot run; `skep service ps --no-trunc {name}` says why");
+        return Err(Error::invalid(message).hint(Healthcheck::REMEDY));
+    }
+    Ok(())
+}
+
+/// Whether `task` has a health script that does not run.
+pub(crate) fn is_unchecked(view: &View, task: &Task) -> bool {
+    let has_script = || view.service(task.service).and_then(health_script).is_some();
+    NodeFaults::around(view, task).is_some_and(|it| it.unusable_checks.contains(&task.id))
+        || (!has_shell_for(view, task)
+            && view.task_settings(task).is_some_and(|it| it.healthcheck.is_some())
+            && has_script())
 }
 
 /// The warning for a service whose health script some tasks will not run.

@@ -6,6 +6,7 @@
 pub(crate) mod datagram;
 pub(crate) mod listener;
 pub(crate) mod pipe;
+pub(crate) mod requests;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -20,6 +20,8 @@ use bytes::{Buf, Bytes, BytesMut};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::requests::{RequestCounter, Side, Turns};
+
 /// The buffer of one direction: the most that one read or write of a guest moves.
 pub const PIPE_BUFFER_MAX: usize = 64 * 1024;
 
@@ -69,6 +71,13 @@ impl Pipe {
     /// connection needs this, so that no failure or cancellation looks like the end of the stream.
     pub fn reset_unless_shut_down(&self) {
         self.writer.0.lock().needs_shutdown = true;
+    }
+
+    /// Counts the HTTP requests that this end sends, and how the other end responds.
+    pub fn count_requests(&self, counter: Arc<RequestCounter>) {
+        let turns = Arc::new(Turns::new(counter));
+        self.writer.0.lock().turns = Some((turns.clone(), Side::Client));
+        self.reader.0.lock().turns = Some((turns, Side::Server));
     }
 
     /// Borrows the two halves of this end, so that the caller can still [`reset`](Self::reset) it.
@@ -303,6 +312,8 @@ struct State {
     reader_waker: Option<Waker>,
     writer_waker: Option<Waker>,
     guard: Option<Box<dyn Any + Send + Sync>>,
+    /// With the side that writes in this direction.
+    turns: Option<(Arc<Turns>, Side)>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -381,6 +392,7 @@ impl State {
 
     fn put(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let size = self.room()?.min(bytes.len());
+        self.note_write(&bytes[..size]);
         self.buffer.extend_from_slice(&bytes[..size]);
         wake(&mut self.reader_waker);
         Ok(size)
@@ -390,9 +402,16 @@ impl State {
         if self.waiting() > 0 || bytes.len() > self.room()? {
             return self.put(&bytes);
         }
+        self.note_write(&bytes);
         self.whole = bytes;
         wake(&mut self.reader_waker);
         Ok(self.whole.len())
+    }
+
+    fn note_write(&self, bytes: &[u8]) {
+        if let Some((turns, side)) = &self.turns {
+            turns.wrote(*side, bytes);
+        }
     }
 
     fn close_reader(&mut self) {
@@ -404,6 +423,9 @@ impl State {
     fn end_writer(&mut self, end: End) {
         if self.end == End::Open {
             self.end = end;
+            if let Some((turns, side)) = &self.turns {
+                turns.closed(*side);
+            }
         }
         self.wake_both();
     }

@@ -16,7 +16,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
-use skep_api::{Durations, RequestOutcomes};
+use skep_api::{Durations, LatestRequests, RequestOutcomes};
 use skep_executor::{Executor, JobHandle, PANICKED, contain_async};
 use tokio::sync::{Semaphore, oneshot};
 use tokio_util::task::TaskTracker;
@@ -28,7 +28,7 @@ use super::call::{Admission, Call, Client, Started, WaitingClient};
 use super::delivery::{Delivery, FailureFlag};
 use super::headers::{Forwarded, set_forwarded};
 use super::instances::Instances;
-use super::outcomes::Outcomes;
+use super::outcomes::OpenRequest;
 use super::preview;
 #[cfg(feature = "wasi-0-3")]
 use super::process::{ProcessState, Workers};
@@ -111,7 +111,7 @@ pub(crate) struct Handler {
     failed: AtomicU64,
     refused: AtomicU64,
     took: Durations,
-    outcomes: Outcomes,
+    outcomes: crate::RequestCounter,
 }
 
 #[skep_async_impl::async_impl]
@@ -136,7 +136,11 @@ impl Running for Handler {
     }
 
     fn outcomes(&self) -> RequestOutcomes {
-        self.outcomes.read()
+        self.outcomes.outcomes()
+    }
+
+    fn latest_requests(&self) -> Option<LatestRequests> {
+        Some(self.outcomes.latest())
     }
 
     fn load(&self) -> RequestCounts {
@@ -178,7 +182,7 @@ impl Handler {
             failed: AtomicU64::new(0),
             refused: AtomicU64::new(0),
             took: Durations::default(),
-            outcomes: Outcomes::default(),
+            outcomes: Default::default(),
         }
     }
 
@@ -277,7 +281,7 @@ impl Handler {
         let began = Instant::now();
         let mut name = RequestName::of(&request);
         name.is_traffic = lane == Lane::Traffic;
-        let counted = self.outcomes.open(&name, began);
+        let counted = OpenRequest::new(&self.outcomes, &name, began);
         // A health check reports its own result.
         let stopwatch =
             (lane != Lane::HealthCheck).then(|| Stopwatch::new(&name, &*self.task.output, began));
@@ -537,7 +541,9 @@ impl Handler {
 
     pub(super) fn fail(&self, name: &RequestName, reason: &str) {
         self.failed.fetch_add(1, Ordering::Relaxed);
-        self.outcomes.count_fault(name);
+        if name.is_traffic {
+            self.outcomes.count_fault();
+        }
         name.log_failure(&*self.task.output, reason);
     }
 }

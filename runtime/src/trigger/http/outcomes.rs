@@ -1,48 +1,24 @@
-//! Counts how the requests of a task's clients end, which decides the stages of a roll-out.
+//! Counts how the requests of a handler's clients end, which decides an update.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use http::StatusCode;
-use skep_api::RequestOutcomes;
 
-use super::request_log::{RequestName, WAIT_MAX};
-
-/// The counters of one task.
-#[derive(Default)]
-pub(super) struct Outcomes {
-    total: AtomicU64,
-    /// The server errors, and the slow requests whose clients gave up.
-    errors: AtomicU64,
-    /// The handlers that failed, before or after their response began.
-    faults: AtomicU64,
-}
+use super::request_log::RequestName;
+use crate::host::network::requests::{RequestCounter, WAIT_MAX};
 
 /// Counts a request when it is dropped, which also covers a client that gives up.
 pub(super) struct OpenRequest<'a> {
-    outcomes: Option<&'a Outcomes>,
+    outcomes: Option<&'a RequestCounter>,
     began: Instant,
     status: Option<StatusCode>,
 }
 
-impl Outcomes {
-    pub(super) fn open(&self, name: &RequestName, began: Instant) -> OpenRequest<'_> {
-        OpenRequest { outcomes: name.is_traffic.then_some(self), began, status: None }
+impl<'a> OpenRequest<'a> {
+    pub(super) fn new(counter: &'a RequestCounter, name: &RequestName, began: Instant) -> Self {
+        Self { outcomes: name.is_traffic.then_some(counter), began, status: None }
     }
 
-    pub(super) fn count_fault(&self, name: &RequestName) {
-        self.faults.fetch_add(name.is_traffic.into(), Ordering::Relaxed);
-    }
-
-    pub(super) fn read(&self) -> RequestOutcomes {
-        let [errors, faults, total] =
-            [&self.errors, &self.faults, &self.total].map(|it| it.load(Ordering::Relaxed));
-        // Most faults also cause an error, so a sum would count them twice.
-        RequestOutcomes::new(errors.max(faults), total)
-    }
-}
-
-impl OpenRequest<'_> {
     pub(super) fn responded(mut self, status: StatusCode) {
         self.status = Some(status);
     }
@@ -51,10 +27,8 @@ impl OpenRequest<'_> {
 impl Drop for OpenRequest<'_> {
     fn drop(&mut self) {
         let Some(outcomes) = self.outcomes else { return };
-        outcomes.total.fetch_add(1, Ordering::Relaxed);
-        if self.status.map_or_else(|| self.began.elapsed() >= WAIT_MAX, |it| it.is_server_error()) {
-            outcomes.errors.fetch_add(1, Ordering::Relaxed);
-        }
+        let is_late = || self.began.elapsed() >= WAIT_MAX;
+        outcomes.count(self.status.map_or_else(is_late, |it| it.is_server_error()));
     }
 }
 
@@ -73,20 +47,20 @@ mod tests {
             (true, quick, Some(200), true, (1, 1)),
             (true, slow, None, false, (1, 1)),
             (true, quick, None, false, (0, 1)),
-            (false, quick, Some(500), true, (0, 0)),
+            (false, quick, Some(500), false, (0, 0)),
         ] {
             let mut name = RequestName::of(&http::Request::new(()));
             name.is_traffic = is_traffic;
-            let outcomes = Outcomes::default();
-            let request = outcomes.open(&name, began);
+            let outcomes = RequestCounter::default();
+            let request = OpenRequest::new(&outcomes, &name, began);
             match status {
                 Some(status) => request.responded(StatusCode::from_u16(status).unwrap()),
                 None => drop(request),
             }
             if has_fault {
-                outcomes.count_fault(&name);
+                outcomes.count_fault();
             }
-            let counted = outcomes.read();
+            let counted = outcomes.outcomes();
             assert_eq!((counted.failed, counted.total), expected, "{status:?}");
         }
     }

@@ -1,16 +1,14 @@
 //! The lines that failed and slow requests leave in a task's log.
 
 use std::fmt;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use http::uri::PathAndQuery;
 use http::{Method, Request, StatusCode};
 use skep_api::excerpt;
 
+use crate::host::network::requests::WAIT_MAX;
 use crate::{Output, OutputStream};
-
-/// A request is logged if its response begins later than this, which is when users notice.
-pub(super) const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A request's method and path. The query is not shown, because it often holds credentials.
 #[derive(Clone)]

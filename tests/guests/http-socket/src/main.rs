@@ -1,12 +1,14 @@
 //! An HTTP server on port 3000 that serves one connection at a time. It responds with the head of the
 //! request. After an `Upgrade`, it echoes the connection's bytes. Over HTTP/2, it echoes one stream
-//! as a gRPC server would. It panics at `/trap`.
+//! as a gRPC server would. It panics at `/trap`. The variables `BIND` and `STATUS` replace its address
+//! and its status.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 fn main() -> io::Result<()> {
-    for stream in TcpListener::bind("0.0.0.0:3000")?.incoming() {
+    let address = std::env::var("BIND").unwrap_or_else(|_| "0.0.0.0:3000".to_owned());
+    for stream in TcpListener::bind(address)?.incoming() {
         if let Err(error) = serve(&stream?) {
             eprintln!("{error}");
         }
@@ -27,7 +29,8 @@ fn serve(mut stream: &TcpStream) -> io::Result<()> {
             .write_all(b"HTTP/1.1 101 OK\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n")?;
         return io::copy(&mut reader, &mut stream).map(drop);
     }
-    write!(stream, "HTTP/1.0 200 OK\r\nconnection: x-hop\r\nx-hop: 1\r\n\r\n{head}")
+    let status = std::env::var("STATUS").unwrap_or_else(|_| "200".to_owned());
+    write!(stream, "HTTP/1.0 {status} OK\r\nconnection: x-hop\r\nx-hop: 1\r\n\r\n{head}")
 }
 
 /// Has no flow control, so it suits short messages only.

@@ -48,7 +48,7 @@ impl Keeper {
         self.service().is_some_and(|service| !services.contains(&service))
     }
 
-    fn service(&self) -> Option<Id<Service>> {
+    pub(super) fn service(&self) -> Option<Id<Service>> {
         self.0.strip_prefix(STANDALONE)?.parse().ok()
     }
 }
@@ -156,6 +156,7 @@ impl Volumes {
     pub(crate) fn retain_standalone(&self, services: &BTreeSet<Id<Service>>) {
         self.remove_where(|it| it.kept.as_ref().is_some_and(|it| it.keeper.is_removed(services)));
         self.retain_layers(services);
+        self.retain_marks(services);
     }
 
     fn kept_for(&self, mount: &KeptMount) -> Option<String> {

@@ -44,7 +44,7 @@ impl Volumes {
     }
 
     /// Follows a disk that was mounted or unmounted while the daemon runs.
-    fn read_again(&self, state: &mut State) {
+    pub(super) fn read_again(&self, state: &mut State) {
         let entries = fs::read_dir(&self.0.root).into_iter().flatten().flatten();
         let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
         let names = BTreeSet::from_iter(names.filter(|name| self.is_on_disk(name)));

@@ -83,7 +83,14 @@ fn patient(kind: WorkloadKind, says: &'static str, published: &[u16]) -> Patient
     if kind.takes_requests() {
         member.serve_http(running.clone());
     }
-    Patient { kind, member, running, request: Box::default(), in_shell: None }
+    Patient {
+        kind,
+        member,
+        running,
+        request: Box::default(),
+        in_shell: None,
+        is_new_version: false,
+    }
 }
 
 fn http(path: &str, port: Option<u16>) -> Probe {
@@ -161,4 +168,29 @@ fn a_command_gets_the_request_of_curl_and_any_other_words_as_arguments() {
     let request = Probe::Http { path: "/up".to_owned(), port: Some(3000) };
     assert_eq!(probe("curl -f http://localhost:3000/up"), request);
     assert_eq!(probe("check --deep"), command("check --deep"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_starts_once_its_clients_reach_a_listener() {
+    use HealthState::{Healthy, Unhealthy};
+    // Whether the version is new, the route and the published port. It listens after 100 s.
+    for (is_new_version, route, published, expected) in [
+        (true, Some(0), None, (Healthy, 100)),
+        (true, None, Some(3000), (Healthy, 100)),
+        (true, Some(80), None, (Unhealthy, 115)),
+        (true, None, Some(80), (Unhealthy, 115)),
+        (true, None, None, (Healthy, 0)),
+        (false, Some(0), None, (Healthy, 60)),
+        (false, None, Some(80), (Healthy, 0)),
+    ] {
+        let server = patient(WorkloadKind::Command, "", published.as_slice());
+        let (server, began) = (Patient { is_new_version, ..server }, tokio::time::Instant::now());
+        server.member.set_route_ports(&route.into_iter().collect());
+        let verdict = async { (server.first_verdict().await.state, began.elapsed().as_secs()) };
+        let listening = async {
+            tokio::time::sleep(Duration::from_secs(100)).await;
+            server.member.listen(([0, 0, 0, 0], 3000).into()).expect("listens")
+        };
+        assert_eq!(tokio::join!(verdict, listening).0, expected, "{route:?} {published:?}");
+    }
 }

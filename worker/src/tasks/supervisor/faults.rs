@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use skep_api::Time;
+use skep_api::{GrantExtension, Id, Task, TaskState, Time};
 use skep_wire::pb;
+use skep_worker_core::HealthState;
 
 use super::Supervisor;
 use crate::tasks::engine::Engine;
@@ -16,6 +17,30 @@ const EARLY_PERIOD: Duration = Duration::from_secs(15);
 const REPORTED_MAX: usize = 1000;
 
 impl<E: Engine> Supervisor<E> {
+    /// Applies what managers want to know about a task.
+    pub(super) fn follow_extension(
+        &mut self,
+        id: Id<Task>,
+        desired: TaskState,
+        extension: &GrantExtension,
+    ) {
+        // A task that stops loses its extension, and its counts may not be reported yet.
+        if extension.reports_requests {
+            self.parts.present.watch(id);
+        } else if desired <= TaskState::Running {
+            self.parts.present.unwatch(id);
+        }
+        let member = self.parts.fabric.members(std::iter::once(id)).pop();
+        if member.is_some_and(|it| it.set_route_ports(&extension.route_ports)) {
+            self.sample_now();
+        }
+    }
+
+    /// Has the loop's next turn update the report, which a deploy may be about to read.
+    pub(super) fn sample_now(&mut self) {
+        self.early_sample_at = Some(crate::clock::steady());
+    }
+
     /// Samples the tasks that are due, and updates the node's report.
     pub(super) fn sample_faults(&mut self, now: Time) {
         let are_all_due = self.look_at.is_some_and(|at| at <= now);
@@ -35,9 +60,19 @@ impl<E: Engine> Supervisor<E> {
             }
             let was_failing = entry.requests.are_failing();
             if is_new || are_all_due {
-                let stats = running.stats().unwrap_or_default();
-                entry.requests.sample(stats.outcomes);
-                entry.has_written_layer = stats.has_written_layer;
+                entry.requests.sample(self.parts.present.outcomes(*id));
+                entry.has_written_layer = running.stats().unwrap_or_default().has_written_layer;
+            }
+            let has_started = entry.seen.health != Some(HealthState::Starting);
+            let member = self.parts.fabric.members(std::iter::once(*id)).pop();
+            let route = member.filter(|_| has_started).and_then(|it| it.unreachable_route());
+            let has_news = route != entry.unreachable_route;
+            entry.unreachable_route = route;
+            if entry.unreachable_route.is_some() {
+                report.unreachable_routes.push(id.to_string());
+            }
+            if !entry.unchecked.is_empty() {
+                report.unusable_checks.push(id.to_string());
             }
             if entry.has_written_layer {
                 report.written_layers.push(id.to_string());
@@ -48,7 +83,7 @@ impl<E: Engine> Supervisor<E> {
             if entry.has_baseline_code {
                 report.baseline_tasks.push(id.to_string());
             }
-            if entry.requests.are_failing() != was_failing {
+            if has_news || entry.requests.are_failing() != was_failing {
                 entry.set_notice(self.parts.publisher.notice_for(task));
                 changed.push(*id);
             }
@@ -61,11 +96,17 @@ impl<E: Engine> Supervisor<E> {
         }
         report.full_stores.extend(self.parts.stores.full().iter().map(ToString::to_string));
         report.failing_devices.clone_from(&self.parts.serial_ports.buses.faults().borrow());
-        report.failing_requests.truncate(REPORTED_MAX);
-        report.failing_triggers.truncate(REPORTED_MAX);
-        report.written_layers.truncate(REPORTED_MAX);
-        report.baseline_tasks.truncate(REPORTED_MAX);
-        report.full_stores.truncate(REPORTED_MAX);
+        for list in [
+            &mut report.failing_requests,
+            &mut report.failing_triggers,
+            &mut report.unreachable_routes,
+            &mut report.unusable_checks,
+            &mut report.written_layers,
+            &mut report.baseline_tasks,
+            &mut report.full_stores,
+        ] {
+            list.truncate(REPORTED_MAX);
+        }
         self.parts.reports.set_faults(report);
         written.tasks.truncate(REPORTED_MAX);
         self.parts.reports.set_written_files(written);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use skep_api::{Assignment, Error, GrantExtension, HealthGrant, Id, Task, TaskState, Verdict};
 use skep_runtime::{Outcome, Output, Plan};
-use skep_worker_core::{Cause, HealthState, Pressure, Run, shortened_grace};
+use skep_worker_core::{Cause, Pressure, Run, shortened_grace};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -45,6 +45,7 @@ impl<E: Engine> Supervisor<E> {
         entry.trigger_notice.clear();
         entry.mismatch.clear();
         entry.unchecked.clear();
+        entry.unreachable_route = None;
         entry.set_notice(self.parts.publisher.notice_for(task));
         if let Some(server) = self.wanted.extension(id).ok().and_then(|it| it.external) {
             entry.seen.run = match external::prepare(self.parts.fabric.outside(), task, &server) {
@@ -59,10 +60,7 @@ impl<E: Engine> Supervisor<E> {
             return;
         }
         let granted = plan::granted(task, &self.wanted);
-        if !granted.storage.recorded_volumes.is_empty()
-            && let Err(error) =
-                super::on_disk(|| self.parts.volumes.check_recorded(&granted.storage))
-        {
+        if let Err(error) = self.parts.check_data(task, &granted) {
             let (why, at) = (error.to_task_error(&self.parts.conditions), crate::clock::steady());
             entry.seen.run = Run::Refused { why, cause: Cause::Missing, at };
             return;
@@ -135,6 +133,7 @@ impl<E: Engine> Supervisor<E> {
         let member = network.member().clone();
         member.attach(&output);
         member.set_any_listener(granted.any_listener);
+        member.set_route_ports(&granted.route_ports);
         let (network, serial_ports) = claims.serve(network, &output);
         let network = self.updates.serve(network, (id, entry.runs + 1), &granted, &output);
         let telemetry = tracer.map(|tracer| tracer.guest_telemetry(task));
@@ -163,11 +162,19 @@ impl<E: Engine> Supervisor<E> {
                 let is_server = !kind.takes_requests() && !task.ports.is_empty();
                 let server = is_server.then(|| member.clone());
                 entry.waiter = Some(spawn(report_end(id, waited, server, sender)));
-                let (request, in_shell) = (granted.health_request, in_shell.check);
-                let patient = Patient { kind, member, request, running: running.clone(), in_shell };
-                entry.begin_run(id, &*ready, (health, patient), &self.sender);
                 self.parts.present.wanted(task);
-                self.parts.present.started(id, &running);
+                self.parts.present.started(id, &running, member.requests.clone());
+                let patient = Patient {
+                    kind,
+                    member,
+                    request: granted.health_request,
+                    running: running.clone(),
+                    in_shell: in_shell.check,
+                    // A task that resumes has been accepted before.
+                    is_new_version: granted.is_new_version
+                        && task.status.state < TaskState::Running,
+                };
+                entry.begin_run(id, &*ready, (health, patient), &self.sender);
                 (entry.running, entry.serial_ports) = (Some(running), serial_ports);
                 self.sample_soon();
                 self.watch_triggers(id);
@@ -203,6 +210,7 @@ impl<E: Engine> Supervisor<E> {
             entry.unchecked = found.notice;
             entry.set_notice(self.parts.publisher.notice_for(task));
         }
+        self.sample_now();
     }
 
     /// Applies the current quotas of a task's tenant to its running processes.
@@ -280,7 +288,7 @@ impl Entry {
         (self.runs, self.has_baseline_code) = (self.runs + 1, ready.is_baseline());
         self.started_at = Some(crate::clock::steady());
         self.pressure = Pressure::default();
-        let is_checked = health.is_some() || ready.loads_app();
+        let is_checked = health.is_some() || ready.loads_app() || patient.unreachable().is_some();
         self.seen.started(is_checked);
         self.checker =
             is_checked.then(|| check_health(id, self.runs, health, patient, sender.clone()));
@@ -288,6 +296,18 @@ impl Entry {
 }
 
 impl<E: Engine> Parts<E> {
+    /// Fails while a volume or the kept files of a task are missing from the disk.
+    fn check_data(&self, task: &Assignment, granted: &GrantExtension) -> Result<(), Error> {
+        let keeper = self.volumes.keeper(task, granted);
+        if keeper.is_none() && granted.storage.recorded_volumes.is_empty() {
+            return Ok(());
+        }
+        super::on_disk(|| {
+            self.volumes.check_recorded(&granted.storage)?;
+            keeper.map_or(Ok(()), |keeper| self.volumes.check_kept(&keeper))
+        })
+    }
+
     /// The console of a run that users can attach to.
     fn console(
         &self,
@@ -304,7 +324,7 @@ impl<E: Engine> Parts<E> {
     }
 }
 
-/// Waits until the app has loaded, which makes a task without a health check healthy.
+/// Reports the health of a run, from when its app has loaded.
 fn check_health(
     task: Id<Task>,
     run: u64,
@@ -318,13 +338,7 @@ fn check_health(
     };
     spawn(async move {
         patient.running.loaded().await;
-        match grant {
-            Some(grant) => health::watch(grant, patient, report).await,
-            None => {
-                let (said, notice) = (String::new(), String::new());
-                report(Finding { state: HealthState::Healthy, said, notice }).await;
-            }
-        }
+        health::watch(grant, patient, report).await;
     })
 }
 
@@ -354,8 +368,11 @@ async fn report_mismatch(
     sender: &mpsc::Sender<Event>,
 ) -> Infallible {
     let Some(server) = server else { return std::future::pending().await };
+    let mut changes = server.changes();
+    changes.mark_changed();
     loop {
-        server.new_listener().await;
+        // The sender lives as long as the server.
+        let _ = changes.changed().await;
         tokio::time::sleep(LISTENERS_SETTLE).await;
         let _ = sender.send(Event::Mismatch(id, server.port_mismatch())).await;
     }

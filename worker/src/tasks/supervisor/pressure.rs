@@ -49,9 +49,9 @@ impl Entry {
     /// health check and its requests.
     pub(super) fn set_notice(&mut self, ports: String) {
         let all = [&ports, &self.mismatch, &self.trigger_notice, &self.held, &self.unchecked];
-        let all = all.map(String::as_str);
+        let all = all.into_iter().chain(&self.unreachable_route).map(String::as_str);
         let failing = self.requests.are_failing().then_some("most of its requests fail");
-        let all = all.into_iter().filter(|text| !text.is_empty()).chain(failing);
+        let all = all.filter(|text| !text.is_empty()).chain(failing);
         self.seen.notice = all.collect::<Vec<_>>().join("; ");
     }
 }

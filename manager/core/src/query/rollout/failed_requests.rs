@@ -1,12 +1,14 @@
-//! Which tasks of a roll-out with stages fail too many requests. [`crate::write::decide::stages`] counts their
-//! slots as failed.
+//! Which new tasks of an update fail too many requests. The update, or its stage, counts their slots
+//! as failed.
 //!
 //! | situation | change |
 //! |---|---|
-//! | a new task fails more requests than the previous version, by more than its stage allows | it is a suspect, and the stage cannot pass or be promoted |
+//! | a new task fails more requests than the previous version, by more than the limit | it is a suspect: its stage cannot pass or be promoted, and an update without stages waits |
 //! | the other new tasks do so only together | those with too high a share are suspects |
 //! | a suspect no longer does, because the previous version has reported the same | it is cleared |
 //! | it still does after [`REPORT_DELAY_MAX`] | it has failed |
+//! | without stages, its last requests have all succeeded, as after a warm-up | it is cleared, even if it had failed |
+//! | under `--compat=swarm`, the update has no stages | nothing |
 //!
 //! The counts are in the leader's memory, and nodes repeat them to a new leader. The findings are in
 //! the [`Rollout`] record.
@@ -15,7 +17,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_api::levels::FAILED_REQUESTS_LEVEL;
-use skep_api::{Id, Node, Portion, RequestOutcomes, Service, Slot, Task, Time, UpdateState};
+use skep_api::{
+    Compat, Id, LatestRequests, Node, Portion, RequestOutcomes, RolloutStage, Service, Slot, Task,
+    Time, UpdateState,
+};
 
 use crate::query::outdated::Outdated;
 use crate::query::rollout;
@@ -27,6 +32,8 @@ const REPORT_DELAY_MAX: Duration = Duration::from_secs(2);
 const FAILED_MIN: u64 = 5;
 /// From this many requests during the roll-out, the previous version's earlier ones are disregarded.
 const RECENT_MIN: u64 = 100;
+/// How many of each previous task's last requests are searched for an outage.
+const LATEST_WINDOWS: [u32; 3] = [4, 16, 63];
 /// By how many standard errors two shares must differ, so that chance rarely fails a version.
 const DEVIATIONS_MIN: f64 = 3.0;
 /// The change in the previous version's share of failures that is worth a write.
@@ -34,7 +41,7 @@ const BASELINE_STEP: f64 = 0.02;
 /// Each finding adds 120 bytes to the record.
 const FINDINGS_MAX: usize = 2_000;
 
-/// The requests that nodes have reported for the tasks of roll-outs with stages.
+/// The requests that nodes have reported for the tasks of updates.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct RequestTally(BTreeMap<Id<Service>, BTreeMap<Id<Task>, Report>>);
@@ -44,6 +51,7 @@ struct Report {
     all: RequestOutcomes,
     /// Those since the roll-out began.
     recent: RequestOutcomes,
+    latest: LatestRequests,
 }
 
 impl RequestTally {
@@ -54,57 +62,96 @@ impl RequestTally {
         view: &View,
         node: Id<Node>,
         task: Id<Task>,
-        all: RequestOutcomes,
-        earlier: RequestOutcomes,
+        (all, earlier): (RequestOutcomes, RequestOutcomes),
+        latest: LatestRequests,
     ) {
         let Some(task) = view.task(task).filter(|task| task.node == Some(node)) else { return };
         let failed = all.failed.saturating_sub(earlier.failed);
         let recent = RequestOutcomes::new(failed, all.total.saturating_sub(earlier.total));
-        self.0.entry(task.service).or_default().insert(task.id, Report { all, recent });
+        self.0.entry(task.service).or_default().insert(task.id, Report { all, recent, latest });
     }
 
     /// Whether there is nothing to judge until the store changes.
     pub fn is_idle(view: &View) -> bool {
-        view.updating().all(|service| Rollout::staged(view, service).is_none())
+        judged_services(view).next().is_none()
     }
 
     /// The changes that the reports lead to. Reports that no roll-out needs are forgotten.
     pub fn judge(&mut self, view: &View, now: Time) -> Vec<Change> {
         self.0.retain(|service, tasks| {
             tasks.retain(|task, _| view.task(*task).is_some());
-            view.service(*service).is_some_and(|it| Rollout::staged(view, it).is_some())
+            view.service(*service).is_some_and(|it| judged(view, it).is_some())
         });
-        let services = view.updating().filter(|_| view.level() >= FAILED_REQUESTS_LEVEL);
+        let services = judged_services(view).filter(|_| view.level() >= FAILED_REQUESTS_LEVEL);
         services.filter_map(|service| self.judge_service(view, service, now)).collect()
     }
 
     fn judge_service(&self, view: &View, service: &Service, now: Time) -> Option<Change> {
-        let record = Rollout::staged(view, service).filter(|it| !it.is_ahead_of(service))?;
-        let limit =
-            view.service_settings(service).stages.get(record.stage)?.failed_requests_limit();
+        let record = judged(view, service).filter(|it| !it.is_ahead_of(service))?;
+        let settings = view.service_settings(service);
+        let stage = settings.stages.get(record.stage);
+        let limit = stage.map_or_else(RolloutStage::default_failed_requests_limit, |it| {
+            it.failed_requests_limit()
+        });
         let outdated = Outdated::new(view, service);
-        let mut new = BTreeMap::<String, RequestOutcomes>::new();
-        let [mut all, mut recent] = [RequestOutcomes::default(); 2];
+        let (mut new, mut previous) = (BTreeMap::<String, RequestOutcomes>::new(), Vec::new());
         for (task, report) in self.0.get(&service.id).into_iter().flatten() {
             let task = view.task(*task)?;
             if record.is_new(&outdated, task) && !record.accepts_failure_of(task.slot) {
-                *new.entry(task.slot.to_string()).or_default() += report.all;
+                let is_cleared = stage.is_none() && report.latest.has_recovered();
+                let failed = if is_cleared { 0 } else { report.all.failed };
+                *new.entry(task.slot.to_string()).or_default() +=
+                    RequestOutcomes::new(failed, report.all.total);
             } else if rollout::is_previous(view, task) {
-                all += report.all;
-                recent += report.recent;
+                previous.push(*report);
             }
         }
-        let has_worsened = recent.failed > 1 && share(recent) > share(all);
-        let baseline = match all.total {
-            0 => record.requests.baseline,
-            _ if recent.total >= RECENT_MIN || has_worsened => recent,
-            _ => all,
-        };
+        let baseline = baseline(&previous).unwrap_or(record.requests.baseline);
         let mut next = record.clone();
+        let has_recovered = |slot: &String| new.get(slot).is_some_and(|it| it.failed == 0);
+        next.requests.slots.retain(|slot, _| stage.is_some() || !has_recovered(slot));
         next.requests.revise(new, Threshold { baseline, limit }, now);
         next.passed &= !next.requests.has_suspects();
         (next != *record).then(|| next.put(view, service))
     }
+}
+
+/// The record of an update whose requests are judged.
+fn judged<'a>(view: &'a View, service: &Service) -> Option<&'a Rollout> {
+    Rollout::staged(view, service).or_else(|| {
+        Rollout::of(view, service)
+            .filter(|_| view.compat() == Compat::Skep && goes_forward(service))
+    })
+}
+
+fn goes_forward(service: &Service) -> bool {
+    matches!(service.update_state(), Some(UpdateState::Updating | UpdateState::Paused))
+}
+
+/// A paused update without stages is judged while it has findings, so that it can be resumed once
+/// its tasks have recovered.
+fn judged_services(view: &View) -> impl Iterator<Item = &Service> {
+    let paused = rollout::paused(view).filter(|service| {
+        Rollout::staged(view, service).is_none()
+            && Rollout::of(view, service).is_some_and(|it| !it.requests.slots.is_empty())
+    });
+    view.updating().chain(paused).filter(|service| judged(view, service).is_some())
+}
+
+/// How the previous version's requests end at present; `None` if it has had none.
+fn baseline(previous: &[Report]) -> Option<RequestOutcomes> {
+    let sum = |of: &dyn Fn(&Report) -> RequestOutcomes| {
+        let mut sum = RequestOutcomes::default();
+        previous.iter().for_each(|report| sum += of(report));
+        sum
+    };
+    let (all, recent) = (sum(&|it| it.all), sum(&|it| it.recent));
+    let usual = if recent.total >= RECENT_MIN { recent } else { all };
+    // The previous tasks may be replaced before an outage of their database shows in the totals.
+    let windows = LATEST_WINDOWS.map(|count| sum(&|it| it.latest.last(count)));
+    let worse = windows.into_iter().chain([recent]).filter(|it| it.failed > 1);
+    let worst = worse.fold(usual, |worst, it| if share(it) > share(worst) { it } else { worst });
+    (all.total > 0).then_some(worst)
 }
 
 impl RequestFindings {
@@ -118,6 +165,14 @@ impl RequestFindings {
         // Most roll-outs have none, and then need not format the key.
         self.slots.first_key_value()?;
         Some(self.slots.get(&slot.to_string()).filter(|it| it.suspected_at.is_none())?.requests)
+    }
+
+    /// How many slots have failed, and their requests.
+    pub(crate) fn failures(&self) -> (usize, RequestOutcomes) {
+        let failed = self.slots.values().filter(|it| it.suspected_at.is_none());
+        let mut requests = RequestOutcomes::default();
+        failed.clone().for_each(|it| requests += it.requests);
+        (failed.count(), requests)
     }
 
     pub(crate) fn has_suspects(&self) -> bool {
@@ -162,9 +217,9 @@ impl RequestFindings {
 /// Whether the node of `task` reports its requests. Assignments follow the service, not its record.
 pub(crate) fn is_reported(view: &View, task: &Task) -> bool {
     view.service(task.service).is_some_and(|service| {
-        matches!(service.update_state(), Some(UpdateState::Updating | UpdateState::Paused))
+        goes_forward(service)
             && !task.status.state.is_terminal()
-            && !view.service_settings(service).stages.is_empty()
+            && (view.compat() == Compat::Skep || !view.service_settings(service).stages.is_empty())
     })
 }
 

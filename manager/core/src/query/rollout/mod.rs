@@ -31,7 +31,7 @@ use skep_api::{
 use crate::query::constraint::Constraint;
 use crate::query::live::connectivity;
 use crate::query::nodes::{is_ready, suits_version};
-use crate::query::outdated::{Difference, Outdated, tasks_differ};
+use crate::query::outdated::{Difference, Outdated, is_up_to_date, tasks_differ};
 use crate::query::targets::{self, target};
 use crate::query::tasks::{Fate, fate};
 use crate::state::{Change, Pin, Rollout, View, networks};
@@ -208,6 +208,16 @@ fn of_previous<'a>(view: &'a View, task: &Task) -> Option<&'a Rollout> {
 /// Whether `task` has the previous version of an update that is not over.
 pub(crate) fn is_previous(view: &View, task: &Task) -> bool {
     of_previous(view, task).is_some()
+}
+
+/// Whether `task` has the version of an update that may still fail. Assignments follow the service,
+/// not its record.
+pub(crate) fn is_new_version(view: &View, task: &Task) -> bool {
+    view.service(task.service).is_some_and(|service| {
+        matches!(service.update_state(), Some(UpdateState::Updating | UpdateState::Paused))
+            && view.compat() == Compat::Skep
+            && is_up_to_date(view, service, task)
+    })
 }
 
 /// What the image of `task` is, as far as managers know.

@@ -1,9 +1,11 @@
 //! The extension of a task's grant.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use skep_api::{GrantExtension, Item, LoadMetric, Mode, StandardStreams, Task};
+use skep_api::{GrantExtension, Item, LoadMetric, Mode, StandardStreams, Task, WorkloadKind};
 
+use crate::query::outdated::is_up_to_date;
 use crate::state::View;
 use crate::write::admit::denies_wasi_0_3;
 
@@ -48,6 +50,10 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     extension.layer_mib = if spec.task.component.read_only { Some(0) } else { settings.layer_mib };
     extension.nocopy = super::grant::nocopy(view, task, spec);
     extension.reports_requests = crate::query::rollout::failed_requests::is_reported(view, task);
+    if settings.external.is_none() {
+        extension.is_new_version = crate::query::rollout::is_new_version(view, task);
+        extension.route_ports = route_ports(view, task);
+    }
     extension.slot = crate::query::owned_slot::grant(view, task).map(Box::new);
     extension.is_edited = view
         .service(task.service)
@@ -71,6 +77,20 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     let on_cpu = policy.filter(|policy| policy.metric == LoadMetric::Cpu);
     extension.autoscale_nano_cpus = on_cpu.map(|policy| policy.target);
     (extension != GrantExtension::default()).then(|| Item::Grant(task.id, Arc::new(extension)))
+}
+
+/// The ports on which a server must listen. Those of an earlier version's routes are not stored.
+fn route_ports(view: &View, task: &Task) -> BTreeSet<u16> {
+    let is_served = |service: &skep_api::Service| {
+        service.workload.as_ref().is_none_or(|it| it.kind == WorkloadKind::Command)
+            && !service.spec.mode.is_job()
+            && is_up_to_date(view, service, task)
+    };
+    let routes = view.declared_routes(task.service).iter();
+    let routes = routes.filter(|it| it.redirect_to.is_none() && it.maintenance.is_none());
+    let ports = BTreeSet::from_iter(routes.map(|route| route.port.unwrap_or_default()));
+    let is_due = !ports.is_empty() && view.service(task.service).is_some_and(is_served);
+    if is_due { ports } else { BTreeSet::new() }
 }
 
 fn is_only_replica(view: &View, task: &Task) -> bool {

@@ -5,7 +5,7 @@
 //! | `replicas-missing`, `rollout-failed`, `job-failed` | see `services` |
 //! | `job-failed` | the last run of a cron trigger failed |
 //! | `certificate-failing` | the last attempt for a host failed, or a secret's certificate expires soon |
-//! | `requests-failing`, `trigger-failing`, `port-closed`, `device-rolled-back` | see `running` |
+//! | `requests-failing`, `trigger-failing`, `port-closed`, `route-unreachable`, `health-check-unusable`, `device-rolled-back` | see `running` |
 //! | `route-failing` | a route's settings keep it from serving |
 //! | `node-down`, `node-unreachable`, `hardware-failing`, a condition such as `disk-full` | see `nodes` |
 //! | `store-unavailable`, `store-full`, `store-degraded`, `store-unclaimed` | see `stores` |

@@ -5,12 +5,15 @@
 //! | fails most of its requests | `requests-failing` |
 //! | has an event trigger with a fault | `trigger-failing` |
 //! | has a published port that is not open, or that leads to no listener | `port-closed` |
+//! | has a route that reaches none of its listeners | `route-unreachable` |
+//! | has a health check that cannot run | `health-check-unusable` |
 //! | is on a device that has rolled the current version back | `device-rolled-back` |
 
 use std::collections::BTreeSet;
 
 use skep_api::{Id, Notice, Service, Task, Time};
 
+use crate::query::in_shell;
 use crate::query::targets::state::runs;
 use crate::query::targets::{self, HoldReason};
 use crate::state::{FailingCron, NodeFaults, Problem, View, name_some};
@@ -40,7 +43,7 @@ pub(super) fn problems(view: &View, service: &Service, now: Time) -> Vec<Problem
     if view.all::<NodeFaults>().next().is_some()
         && view.get::<FailingCron>(&service.id.to_string()).is_none()
     {
-        let faults = |task: &Task| view.get::<NodeFaults>(&task.node?.to_string());
+        let faults = |task: &Task| NodeFaults::around(view, task);
         let requests =
             |it: &Task| faults(it).is_some_and(|of| of.failing_requests.contains(&it.id));
         let triggers =
@@ -57,6 +60,14 @@ pub(super) fn problems(view: &View, service: &Service, now: Time) -> Vec<Problem
                 false => problem("trigger-failing", format!("a trigger has a fault on {nodes}")),
             });
         }
+    }
+    if let Some(nodes) = nodes_where(&|task| NodeFaults::has_unreachable_route(view, task)) {
+        problems
+            .push(problem("route-unreachable", format!("a route reaches no listener on {nodes}")));
+    }
+    if let Some(nodes) = nodes_where(&|task| in_shell::is_unchecked(view, task)) {
+        let cause = format!("its health check cannot run on {nodes}");
+        problems.push(problem("health-check-unusable", cause));
     }
     if let Some(fault) = running.iter().find_map(|task| port_fault(task))
         && let Some(nodes) = nodes_where(&|task| port_fault(task).as_ref() == Some(&fault))

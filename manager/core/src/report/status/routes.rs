@@ -8,7 +8,7 @@ use crate::query::live::retention;
 use crate::report::assign::routed_tasks;
 use crate::state::routes::bypass;
 use crate::state::routes::merge::conflict;
-use crate::state::{View, name_some};
+use crate::state::{NodeFaults, View, name_some};
 use crate::write::admit::open_port;
 use crate::write::routes::{passwords, protections_differ};
 
@@ -50,6 +50,9 @@ pub fn route_statuses<'a>(view: &View, visible: &'a View) -> Vec<RouteStatus<'a>
     let mut all = Vec::new();
     for service in visible.routed_services() {
         let (tasks, name) = (routed_tasks(view, service).count(), &service.spec.name);
+        let is_unreachable = view
+            .tasks_of(service.id)
+            .any(|task| task.is_wanted() && NodeFaults::has_unreachable_route(view, task));
         for (index, route) in visible.routes_of(service.id).iter().enumerate() {
             if !served.contains(&(service.id, &route.host, &route.path)) {
                 continue;
@@ -62,6 +65,9 @@ pub fn route_statuses<'a>(view: &View, visible: &'a View) -> Vec<RouteStatus<'a>
             let needs_task = route.redirect_to.is_none() && route.maintenance.is_none();
             if needs_task && tasks == 0 && !service.is_asleep() {
                 errors.push(format!("no healthy task; see `skep service ps {name}`"));
+            }
+            if needs_task && is_unreachable {
+                errors.push(format!("a route of its service reaches no listener; see `skep service ps --no-trunc {name}`"));
             }
             let mut own = Vec::new();
             if let Some(secret) = passwords::secret_name(route)

@@ -42,6 +42,12 @@ pub struct NodeFaults {
     pub failing_requests: BTreeSet<Id<Task>>,
     /// The tasks whose event triggers are not connected, or are stuck.
     pub failing_triggers: BTreeSet<Id<Task>>,
+    /// The tasks with a route that reaches none of their listeners.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unreachable_routes: BTreeSet<Id<Task>>,
+    /// The tasks whose health check cannot run.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unusable_checks: BTreeSet<Id<Task>>,
     /// The stores that refuse the tasks' writes for lack of space.
     pub full_stores: BTreeSet<Id<StoreRecord>>,
     /// The tasks that have written outside their mounts. That is shown, but is not a problem.
@@ -53,6 +59,17 @@ pub struct NodeFaults {
     /// What is wrong with each offered device that fails.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub failing_devices: BTreeMap<String, String>,
+}
+
+impl NodeFaults {
+    /// The report of the node of `task`.
+    pub(crate) fn around<'a>(view: &'a crate::state::View, task: &Task) -> Option<&'a Self> {
+        view.get_by_id(task.node?)
+    }
+
+    pub(crate) fn has_unreachable_route(view: &crate::state::View, task: &Task) -> bool {
+        Self::around(view, task).is_some_and(|it| it.unreachable_routes.contains(&task.id))
+    }
 }
 
 impl Record for NodeFaults {

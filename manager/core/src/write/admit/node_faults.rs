@@ -12,6 +12,8 @@ impl NodeFaults {
         for tasks in [
             &mut self.failing_requests,
             &mut self.failing_triggers,
+            &mut self.unreachable_routes,
+            &mut self.unusable_checks,
             &mut self.written_layers,
             &mut self.baseline_tasks,
         ] {

@@ -14,6 +14,7 @@
 //! | ... start-first | the new one is to run at once; [`super::restart`] tells the old one to stop once it does |
 //! | ... start-first by default, and the new one does not fit beside the old | stop-first: see [`super::order_fallback`] |
 //! | more of the new tasks failed than may | paused, or back to the spec before |
+//! | ... also by their requests: see [`crate::query::rollout::failed_requests`] | the same; nothing while that is in doubt |
 //! | ... and a tenant's quota or policy refuses the spec before | paused |
 //! | a rollback's tasks fail | paused, whatever its config says |
 //! | the new placement of a global service excludes nodes | see [`super::withdrawal`] |
@@ -35,7 +36,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use skep_api::{
-    Id, IdGen, Node, OrderBy, Origin, Service, Slot, SpecVersion, Task, TaskState, Time,
+    Compat, Id, IdGen, Node, OrderBy, Origin, Service, Slot, SpecVersion, Task, TaskState, Time,
     UpdateFailureAction, UpdateOrder, UpdateState, UpdateStatus,
 };
 
@@ -248,7 +249,7 @@ pub(super) enum Next {
     Stop(Id<Task>, UpdateFailureAction),
     /// Its stage has made progress.
     Record(Box<Rollout>),
-    /// Its stage has failed, for this reason.
+    /// It has failed, or its stage has, for this reason.
     Halt(String, UpdateFailureAction),
     /// The migration of this name failed.
     Abandon(String),
@@ -285,8 +286,8 @@ fn next_by_own_tasks(view: &View, service: &Service, now: Time) -> Next {
         return Next::FallBack(starved);
     }
     let in_flight = InFlight::of(view, service, &policy, now);
-    if let Some(task) = in_flight.failed(&policy, now) {
-        return Next::Stop(task, policy.action);
+    if let Some(next) = after_failures(view, service, &policy, &in_flight, now) {
+        return next;
     }
     if policy.may_fall_back {
         let blocked = order_fallback::blocked(view, in_flight.starting());
@@ -328,6 +329,35 @@ fn next_by_own_tasks(view: &View, service: &Service, now: Time) -> Next {
     };
     let until = until.into_iter().chain(in_flight.fails_at(&policy)).min();
     Next::Wait(UpdateWait { reason: in_flight.reason(now), until })
+}
+
+/// An update's step if too many slots have failed, or if their requests are in doubt.
+fn after_failures(
+    view: &View,
+    service: &Service,
+    policy: &UpdatePolicy,
+    in_flight: &InFlight<'_>,
+    now: Time,
+) -> Option<Next> {
+    if let Some(task) = in_flight.failed(policy, now) {
+        return Some(Next::Stop(task, policy.action));
+    }
+    let is_judged = service.update_state() == Some(UpdateState::Updating)
+        && view.compat() == Compat::Skep
+        && !policy.tolerates_all()
+        && !policy.watch.is_zero();
+    let findings = &Rollout::of(view, service).filter(|_| is_judged)?.requests;
+    let (slots, requests) = findings.failures();
+    let new = || {
+        view.replicas(service)
+            .unwrap_or(view.tasks_of(service.id).filter(|it| it.is_wanted()).count() as u64)
+    };
+    if slots > 0 && policy.is_too_much_of(slots, new()) {
+        let because = format!("because {} of {} requests failed", requests.failed, requests.total);
+        return Some(Next::Halt(because, policy.action));
+    }
+    let wait = UpdateWait { reason: UpdateReason::Monitor, until: in_flight.fails_at(policy) };
+    findings.has_suspects().then_some(Next::Wait(wait))
 }
 
 /// An update's step while the service waits for others.

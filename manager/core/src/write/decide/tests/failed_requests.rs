@@ -1,6 +1,6 @@
-//! Stages that fail on requests.
+//! Updates and stages that fail on requests.
 
-use skep_api::{RequestOutcomes, Workload, WorkloadKind};
+use skep_api::{LatestRequests, RequestOutcomes, Workload, WorkloadKind};
 
 use crate::state::RequestFindings;
 use crate::tests::{Cluster, cluster, service_spec};
@@ -19,9 +19,13 @@ struct Staged {
 
 impl Staged {
     fn new(level: u32, stage: &str) -> Self {
+        Self::with(level, &format!("label=skep.rollout:[{stage}]"))
+    }
+
+    fn with(level: u32, settings: &str) -> Self {
         let mut swarm = cluster("node n1");
         swarm.apply(vec![Change::Level(level)]);
-        swarm.run(&format!("svc web replicas=4 label=skep.rollout:[{stage}]\nrun"));
+        swarm.run(&format!("svc web replicas=4 {settings}\nrun"));
         swarm.run("update web image=web:2\nrun");
         let mut web = swarm.view().service_named("web").unwrap().clone();
         web.workload =
@@ -32,10 +36,14 @@ impl Staged {
 
     /// Reports the failed and total requests of a task during the roll-out, and before it.
     fn report(&mut self, task: &str, recent: (u64, u64), earlier: (u64, u64)) {
+        self.report_with(task, [recent, earlier], LatestRequests::default());
+    }
+
+    fn report_with(&mut self, task: &str, counts: [(u64, u64); 2], latest: LatestRequests) {
         let task = self.swarm.find(task);
-        let [mut all, earlier] = [recent, earlier].map(|it| RequestOutcomes::new(it.0, it.1));
+        let [mut all, earlier] = counts.map(|it| RequestOutcomes::new(it.0, it.1));
         all += earlier;
-        self.tally.report(&self.swarm.view(), task.node.unwrap(), task.id, all, earlier);
+        self.tally.report(&self.swarm.view(), task.node.unwrap(), task.id, (all, earlier), latest);
         self.after(0);
     }
 
@@ -127,6 +135,57 @@ fn requests_are_not_judged_without_a_limit_or_below_their_level() {
         let admitted = admit_create_service(&staged.swarm.view(), spec, &mut staged.swarm.ids);
         assert_eq!(admitted.is_ok(), level == 7);
     }
+}
+
+/// The last requests of a task: `failed` failures, before `good` successes.
+fn latest(failed: usize, good: usize) -> LatestRequests {
+    let all = [vec![false; 63], vec![true; failed], vec![false; good]].concat();
+    all.into_iter().fold(LatestRequests::default(), LatestRequests::with)
+}
+
+#[test]
+fn an_update_without_stages_follows_its_failure_action() {
+    for (settings, failed, expected) in [
+        ("", 40, "paused"),
+        ("", 1, "completed"),
+        ("update.action=rollback", 40, "rollback_completed"),
+        ("update.action=continue", 40, "completed"),
+        ("update.ratio=0.25", 40, "completed"),
+    ] {
+        let mut update = Staged::with(11, settings);
+        update.after(4);
+        update.report("web.1", (failed, 40), (0, 0));
+        update.after(2);
+        assert_eq!(update.after(9).state, expected, "{settings} {failed}");
+    }
+}
+
+#[test]
+fn an_outage_that_began_just_before_the_update_fails_nothing() {
+    for (failed_before, expected) in [(4, "completed"), (0, "paused")] {
+        let mut update = Staged::with(11, "");
+        update.report_with("web.1/a", [(0, 0), (4, 9000)], latest(failed_before, 0));
+        update.report_with("web.1", [(400, 400), (0, 0)], latest(63, 0));
+        update.after(2);
+        assert_eq!(update.after(9).state, expected);
+    }
+}
+
+#[test]
+fn a_task_that_has_recovered_is_cleared_and_only_then_can_its_update_resume() {
+    let mut update = Staged::with(11, "");
+    update.report_with("web.1", [(20, 20), (0, 0)], latest(20, 0));
+    update.report_with("web.1", [(20, 60), (0, 0)], latest(20, 40));
+    assert_eq!(update.after(9).state, "completed");
+
+    let mut update = Staged::with(11, "");
+    update.report_with("web.1", [(20, 20), (0, 0)], latest(20, 0));
+    assert_eq!(update.after(2).message, "update paused because 20 of 20 requests failed");
+    update.swarm.run("update web image=web:2\nrun");
+    assert_eq!(update.after(9).state, "paused");
+    update.report_with("web.1", [(20, 60), (0, 0)], latest(20, 40));
+    update.swarm.run("update web image=web:2\nrun");
+    assert_eq!(update.after(9).state, "completed");
 }
 
 #[test]

@@ -1,0 +1,195 @@
+//! Counts how a task's requests end, also those that it serves on its own sockets.
+//!
+//! A socket's traffic is not parsed. HTTP/1 takes turns, so it is enough to look at the first bytes
+//! of each turn:
+//!
+//! | after a write of the client that begins with a method | the request |
+//! |---|---|
+//! | the server writes a status line | has failed if the status is 500 or above |
+//! | the server closes the connection | has failed |
+//! | the client leaves | has failed if it waited for [`WAIT_MAX`] |
+//! | the server writes anything else | is not HTTP, and is not counted |
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use skep_api::{LatestRequests, RequestOutcomes};
+use tokio::time::Instant;
+
+/// A client that gives up after this time has not got its response in time.
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(2);
+const METHODS: [&str; 7] = ["GET ", "POST ", "PUT ", "PATCH ", "DELETE ", "HEAD ", "OPTIONS "];
+/// A status line up to the end of its code.
+const STATUS_BYTES: usize = "HTTP/1.1 200".len();
+
+/// The requests of one task.
+#[derive(Debug, Default)]
+pub struct RequestCounter {
+    total: AtomicU64,
+    /// The server errors, and the requests without a response.
+    errors: AtomicU64,
+    /// The handlers that failed, before or after their response began.
+    faults: AtomicU64,
+    latest: AtomicU64,
+}
+
+impl RequestCounter {
+    pub(crate) fn count(&self, has_failed: bool) {
+        self.total.fetch_add(1, Ordering::Relaxed);
+        if has_failed {
+            self.errors.fetch_add(1, Ordering::Relaxed);
+        }
+        self.note(has_failed);
+    }
+
+    pub(crate) fn count_fault(&self) {
+        self.faults.fetch_add(1, Ordering::Relaxed);
+        self.note(true);
+    }
+
+    /// A race loses one request of the sample. While all succeed, nothing is written.
+    fn note(&self, has_failed: bool) {
+        let before = self.latest();
+        if before.with(has_failed) != before {
+            self.latest.store(before.with(has_failed).0, Ordering::Relaxed);
+        }
+    }
+
+    /// All requests so far.
+    pub fn outcomes(&self) -> RequestOutcomes {
+        let [errors, faults, total] =
+            [&self.errors, &self.faults, &self.total].map(|it| it.load(Ordering::Relaxed));
+        // Most faults also cause an error, so a sum would count them twice.
+        RequestOutcomes::new(errors.max(faults), total)
+    }
+
+    /// The last ones.
+    pub fn latest(&self) -> LatestRequests {
+        LatestRequests(self.latest.load(Ordering::Relaxed))
+    }
+}
+
+/// An end of a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Side {
+    Client,
+    Server,
+}
+
+/// Follows the requests of one connection.
+#[derive(Debug)]
+pub(super) struct Turns {
+    counter: Arc<RequestCounter>,
+    open: Mutex<Option<OpenRequest>>,
+}
+
+#[derive(Debug)]
+struct OpenRequest {
+    began: Instant,
+    /// A server may write its status line in pieces.
+    status: [u8; STATUS_BYTES],
+    written: usize,
+    has_client_closed: bool,
+}
+
+impl Turns {
+    pub(super) fn new(counter: Arc<RequestCounter>) -> Self {
+        Self { counter, open: Mutex::default() }
+    }
+
+    pub(super) fn wrote(&self, side: Side, bytes: &[u8]) {
+        let mut open = self.open.lock();
+        match (side, &mut *open) {
+            (Side::Client, None) if METHODS.iter().any(|it| bytes.starts_with(it.as_bytes())) => {
+                let (began, status) = (Instant::now(), [0; STATUS_BYTES]);
+                *open = Some(OpenRequest { began, status, written: 0, has_client_closed: false });
+            }
+            (Side::Server, Some(request)) => {
+                let count = bytes.len().min(STATUS_BYTES - request.written);
+                request.status[request.written..][..count].copy_from_slice(&bytes[..count]);
+                request.written += count;
+                let status = &request.status[..request.written];
+                if status.iter().zip(b"HTTP/1.").any(|(found, expected)| found != expected) {
+                    *open = None;
+                    return;
+                }
+                match status.get("HTTP/1.1 ".len()..).unwrap_or_default() {
+                    // The final response follows.
+                    b"100" | b"102" | b"103" => request.written = 0,
+                    [first, _, _] => {
+                        self.counter.count(*first >= b'5');
+                        *open = None;
+                    }
+                    _ => {}
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// A side has stopped writing. After the client, the server may still respond or drop the request.
+    pub(super) fn closed(&self, side: Side) {
+        let mut open = self.open.lock();
+        let Some(request) = &mut *open else { return };
+        let is_late = request.began.elapsed() >= WAIT_MAX;
+        if side == Side::Client && !is_late {
+            request.has_client_closed = true;
+        } else if open.take().is_some_and(|request| !request.has_client_closed) {
+            self.counter.count(true);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Pipe;
+
+    /// `>` writes as the client and `<` as the server. `>` and `<` alone close, and `.` waits.
+    #[tokio::test(start_paused = true)]
+    async fn the_requests_of_a_connection_are_counted_by_their_status() {
+        for (steps, expected) in [
+            (">GET / |<HTTP/1.1 200 OK|<HTTP/1.1 500 in a body|>GET / |<HTTP/1.0 404 |<", (0, 2)),
+            (">POST / |>GET in a body|<HTTP/1.1 |<5|<03 Busy|>GET / |<HTTP/1.1 500", (2, 2)),
+            (">PUT / |<HTTP/1.1 100 Continue|>body|<HTTP/1.1 500", (1, 1)),
+            (">PUT / |<HTTP/1.1 413|>the rest|<", (0, 1)),
+            (">GET / |<HTTP/1.1 101|>frame|<", (0, 1)),
+            (">GET / |<", (1, 1)),
+            (">GET / |.|>|<", (1, 1)),
+            (">GET / |>|<", (0, 0)),
+            (">GET / |>|<HTTP/1.0 500", (1, 1)),
+            (">GET key|<$-1|<", (0, 0)),
+            (">hello|.|<", (0, 0)),
+        ] {
+            let (counter, (mut client, mut server)) = (Arc::default(), Pipe::pair());
+            client.count_requests(Arc::clone(&counter));
+            for step in steps.split('|') {
+                let end = if step.starts_with('>') { &mut client } else { &mut server };
+                match &step[1..] {
+                    _ if step == "." => tokio::time::advance(WAIT_MAX).await,
+                    "" => end.halves().1.close(),
+                    text => assert!(end.halves().1.try_give(text.as_bytes().into()).is_ok()),
+                }
+            }
+            let RequestOutcomes { failed, total, .. } = counter.outcomes();
+            assert_eq!((failed, total), expected, "{steps}");
+            assert_eq!(counter.latest().last(63), counter.outcomes(), "{steps}");
+        }
+    }
+
+    #[test]
+    fn the_latest_requests_show_an_outage_and_its_end() {
+        let counter = RequestCounter::default();
+        let add = |count, has_failed| (0..count).for_each(|_| counter.count(has_failed));
+        add(1000, false);
+        add(5, true);
+        assert_eq!(counter.latest().last(4), RequestOutcomes::new(4, 4));
+        assert_eq!(counter.latest().last(100), RequestOutcomes::new(5, 63));
+        add(31, false);
+        assert!(!counter.latest().has_recovered());
+        add(1, false);
+        assert!(counter.latest().has_recovered());
+    }
+}
