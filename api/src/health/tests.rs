@@ -37,7 +37,7 @@ fn tests_are_understood_as_what_they_do() {
             Some(http("/ping", Some(8080))),
         ),
         (&["CMD-SHELL", "/usr/bin/curl -fsS -m 5 http://[::1]:81?x"], Some(http("/?x", Some(81)))),
-        (&["CMD", "curl", "-f", "http://[::]:81/"], Some(http("/", Some(81)))),
+        (&["CMD-SHELL", "curl -f 'http://[::]:81/'"], Some(http("/", Some(81)))),
     ] {
         assert_eq!(parse(test), Ok(probe), "{test:?}");
     }

@@ -1,6 +1,18 @@
 #!/bin/sh
 # Cargo's RUSTC_WRAPPER. For WASI, it compiles the edited copy of a crate, and declares the imports that the edits use.
+# Every crate gets `std.rs` in place of the standard library.
 here=${0%/*}
+
+# Sets `library` to the directory of its build by this compiler. No path may get into it, because Cargo keeps its users.
+build_std() {
+  library=$here/std/$("$1" -vV | cksum | tr ' ' -)
+  [ ! -f "$library/libskep_std.rlib" ] || return 0
+  mkdir -p "$library" && draft=$(mktemp -d "$library/draft.XXXXXX") &&
+    "$1" "$here/std.rs" --crate-name skep_std --crate-type rlib --edition 2021 --target wasm32-wasip2 -Copt-level=s \
+      --cap-lints allow --remap-path-prefix "$PWD=" --remap-path-prefix "$here=skep" --out-dir "$draft" &&
+    mv "$draft/libskep_std.rlib" "$library" && rm -r "$draft"
+}
+
 # Cargo silences the warnings of a registry's crates, but not those of a path override.
 case ${CARGO_MANIFEST_DIR:-} in "$here"/*) set -- "$@" --cap-lints allow ;; esac
 case " $* " in
@@ -16,6 +28,12 @@ case " $* " in
     if [ "$word" = "${CARGO_MANIFEST_DIR:-}/src/lib.rs" ] && [ -d "$copy" ]; then word=$copy/src/lib.rs; fi
     set -- "$@" "$word"
   done
+  # With a RUSTC_WORKSPACE_WRAPPER, the compiler comes second.
+  case $2 in rustc | */rustc) build_std "$2" ;; *) build_std "$1" ;; esac || exit
+  case " $* " in
+  *[\ :]std=*) ;;
+  *) set -- "$@" --extern "std=$library/libskep_std.rlib" -L "dependency=$library" ;;
+  esac
   # libsqlite3-sys has no such variable of its own, and `SQLITE3_LIB_DIR` would also reach build scripts.
   [ -z "${SQLITE3_LIB_DIR_WASM32_WASIP2:-}" ] || set -- "$@" -L "native=$SQLITE3_LIB_DIR_WASM32_WASIP2"
   for file in imports.wit tls.wit; do set -- "$@" -Clink-arg=--component-type "-Clink-arg=$here/$file"; done

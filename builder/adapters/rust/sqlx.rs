@@ -14,6 +14,9 @@ use futures_intrusive::sync::{SharedSemaphore, SharedSemaphoreReleaser};
 
 use crate::skep_rt as rt;
 
+/// The first words of the statements that write, or that begin a transaction.
+const WRITES: &str = "alter begin create delete drop insert replace savepoint update vacuum";
+
 /// Takes the place of `std::thread::Builder`.
 pub(crate) struct Builder;
 
@@ -38,20 +41,6 @@ impl Builder {
         Ok(())
     }
 }
-
-/// Older versions have the depth of transactions in a field of the connection, and newer ones in a
-/// method of the worker's shared state. This and `NoSharedDepth` give 0 for the one that is absent.
-pub(crate) struct NoDepth {
-    pub(crate) transaction_depth: usize,
-}
-
-pub(crate) trait NoSharedDepth {
-    fn get_transaction_depth(&self) -> usize {
-        0
-    }
-}
-
-impl<T> NoSharedDepth for T {}
 
 /// Ends a statement's results after the first error.
 pub(crate) fn until_error<T, E>(
@@ -82,20 +71,26 @@ impl Turn {
         Self { file: file.clone(), held: None, busy_timeout, is_cache_shared }
     }
 
-    /// Runs before the worker waits for a command.
-    pub(crate) fn pass(&mut self, transaction_depth: usize) {
-        if transaction_depth == 0 {
+    /// Runs before the worker waits for a command. sqlx does not know of a transaction that a statement
+    /// has begun or ended, but SQLite refuses `BEGIN` within one. An empty transaction takes no lock.
+    pub(crate) fn pass(&mut self, succeeds: impl FnOnce(&str) -> bool) {
+        if self.held.is_some() && succeeds("BEGIN; COMMIT") {
             self.held = None;
         }
     }
 
     /// Runs before a statement, or the start of a transaction.
     pub(crate) async fn take(&mut self, sql: &str) {
-        let verb = sql.trim_start().get(..6).unwrap_or_default();
-        // sqlx sets a new connection up with `PRAGMA`.
-        let only_reads = ["select", "pragma"].iter().any(|it| verb.eq_ignore_ascii_case(it));
+        // sqlx sets a new connection up with `PRAGMA`. A semicolon may also be in a string.
+        let only_reads = starts_with_any(sql, "select pragma")
+            && !sql.split(';').any(|statement| starts_with_any(statement, WRITES));
         if self.held.is_none() && (self.is_cache_shared || !only_reads) {
             self.held = rt::timeout(self.busy_timeout, self.file.acquire(1)).await.ok();
         }
     }
+}
+
+fn starts_with_any(sql: &str, verbs: &str) -> bool {
+    let first = sql.trim_start().split(|it: char| !it.is_ascii_alphabetic()).next();
+    verbs.split(' ').any(|verb| verb.eq_ignore_ascii_case(first.unwrap_or_default()))
 }

@@ -143,7 +143,18 @@ fn dockers_own_client_runs_a_command_in_a_task() -> Result<()> {
     let line = format!("{client} exec -it app.1 sh -c 'echo begun; cat; echo detached > /note'");
     let mut user = on_terminal(&line)?;
     user.answer("begun", "\x10\x11")?;
-    wait_for("the command after the detach keys", note, |note| note == "detached\n").map(drop)
+    wait_for("the command after the detach keys", note, |note| note == "detached\n")?;
+
+    // No command outlives its credential.
+    let token = shell(&daemon, "skep access create --role operator ann")?;
+    let headers = serde_json::json!({ "Authorization": format!("Bearer {}", token.trim()) });
+    let config = serde_json::json!({ "HttpHeaders": headers }).to_string();
+    std::fs::write(daemon.dir().join("config.json"), config)?;
+    let ann = format!("{client} --config {}", daemon.dir().display());
+    check_no_child_is_left(&daemon, &ann, |endless| {
+        endless.client.kill()?;
+        shell(&daemon, "skep access rm ann").map(drop)
+    })
 }
 
 #[test]

@@ -158,6 +158,8 @@ fn check_life(daemon: &Daemon) -> Result<()> {
         let port = serve(daemon, name, &format!("-e SIGNAL={signal}"))?;
         assert_eq!(http::get(port, "/blocking")?.body, "1 2 3 4");
         assert_eq!(http::get(port, "/page")?.body, "a page");
+        assert_eq!(http::get(port, "/peek")?.body, "pi pin ping unsupported");
+        assert_eq!(http::get(port, "/temporary")?.body, "/tmp");
         assert!(post(port, "/echo", &large)? == large);
         let slow = std::thread::spawn(move || http::get(port, "/slow"));
         wait_for_line(daemon, name, "began")?;
@@ -225,6 +227,30 @@ fn check_authorities(end: usize) -> Result<Daemon> {
     Ok(daemon)
 }
 
+/// It calls the compiler as Cargo would, so it needs no crate and takes seconds.
+#[test]
+fn an_adapted_rust_program_has_temporary_files_and_a_process_id() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    let main = r#"fn main() {
+        let paths = Vec::from_iter(std::env::split_paths("/a:b"));
+        println!("{:?} {paths:?} {}", std::env::temp_dir(), std::process::id());
+    }"#;
+    fs::write(daemon.dir().join("main.rs"), main)?;
+    let script = r#"cp -r "$0"/builder/adapters/rust . && cp "$0"/wit/tls/client.wit rust/tls.wit
+        for lto in off fat; do
+            sh "$PWD/rust/rustc.sh" "${RUSTC:-rustc}" --edition 2024 --target wasm32-wasip2 -O -Cstrip=symbols \
+                -Clto=$lto main.rs -o probe.wasm
+            skep image load probe.wasm -t probe:$lto >&2
+            skep run --rm probe:$lto && skep run --rm -e TMPDIR=/data probe:$lto || exit
+        done"#;
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", script]).arg(repository()).current_dir(daemon.dir());
+    let output = daemon.run_within(with_tools(&daemon, &mut shell)?, LIMIT)?.ok()?;
+    let expected = r#""/tmp" ["/a", "b"] 1 "/data" ["/a", "b"] 1 "#;
+    assert_eq!(output.replace('\n', " "), expected.repeat(2));
+    Ok(())
+}
+
 #[test]
 #[ignore = "run by `cargo xtask soak apps`"]
 fn a_rust_server_works_with_the_oldest_and_newest_edited_versions() -> Result<()> {
@@ -268,8 +294,8 @@ fn a_rust_server_works_with_earlier_generations_of_its_crates() -> Result<()> {
         assert!(post(port, "/mongodb", "mongodb+srv://a.example.test")?.contains("SRV records"));
         assert_eq!(post(port, "/token", "ann")?, "ann");
         if features.contains("sqlite") {
-            assert_eq!(post(port, "/sqlite", "sqlite:/tmp/a.db?mode=rwc")?, "200", "{sqlx}");
-            assert_eq!(post(port, "/sqlite", "sqlite::memory:")?, "200", "{sqlx}");
+            assert_eq!(post(port, "/sqlite", "sqlite:/tmp/a.db?mode=rwc")?, "300", "{sqlx}");
+            assert_eq!(post(port, "/sqlite", "sqlite::memory:")?, "300", "{sqlx}");
         }
         check_busy_update(&daemon, &format!("busy{round}"))?;
     }

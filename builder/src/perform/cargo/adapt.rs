@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `HASH/` | the scripts of `adapters/rust/`, named for their text and that of the edits |
 //! | `HASH/crates/DIRECTORY-VERSION/` | the edited copy of the crate in that absolute directory |
+//! | `HASH/std/COMPILER/` | the additions to the standard library, as one compiler built them |
 //! | `HASH/NAME-VERSION/` | the C library that this crate expects of a system |
 //! | `zig-HASH/` | the C compiler |
 //!
@@ -31,7 +32,7 @@ use crate::plan::component::CARGO;
 use crate::plan::rust::{self, Adapter, Package, Plan};
 
 const ZIG: &str = include_str!("../../../interpreters/javascript/engine/zig.txt");
-const FILES: [(&str, &str); 16] = [
+const FILES: [(&str, &str); 17] = [
     ("ar.sh", include_str!("../../../adapters/rust/ar.sh")),
     ("cc.sh", include_str!("../../../adapters/rust/cc.sh")),
     ("imports.wit", include_str!("../../../adapters/rust/imports.wit")),
@@ -44,6 +45,7 @@ const FILES: [(&str, &str); 16] = [
     ("rustc.sh", include_str!("../../../adapters/rust/rustc.sh")),
     ("sqlite.c", include_str!("../../../adapters/rust/sqlite.c")),
     ("sqlite.sh", include_str!("../../../adapters/rust/sqlite.sh")),
+    ("std.rs", include_str!("../../../adapters/rust/std.rs")),
     ("tls.wit", include_str!("../../../../wit/tls/client.wit")),
     ("vfs.c", include_str!("../../../interpreters/python/recipes/sqlite/vfs.c")),
     ("zig.sh", include_str!("../../../adapters/rust/zig.sh")),

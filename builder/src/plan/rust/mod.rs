@@ -30,11 +30,12 @@ use crate::facts::Facts;
 pub(crate) const TREE: &str = "tree --color never --prefix depth --format |{p}|{f}";
 pub(crate) const EDITS: &str = include_str!("../../../adapters/rust/edits.toml");
 /// The files that `module` can name.
-pub(crate) const MODULES: [(&str, &str); 8] = [
+pub(crate) const MODULES: [(&str, &str); 9] = [
     ("appender.rs", include_str!("../../../adapters/rust/appender.rs")),
     ("authorities.rs", include_str!("../../../adapters/rust/authorities.rs")),
     ("hostname.rs", include_str!("../../../adapters/rust/hostname.rs")),
     ("listenfd.rs", include_str!("../../../adapters/rust/listenfd.rs")),
+    ("peek.rs", include_str!("../../../adapters/rust/peek.rs")),
     ("r2d2.rs", include_str!("../../../adapters/rust/r2d2.rs")),
     ("sqlx.rs", include_str!("../../../adapters/rust/sqlx.rs")),
     ("tls.rs", include_str!("../../../adapters/rust/tls.rs")),

@@ -31,6 +31,10 @@ module.exports = {
     () => net.createServer((socket) => socket.pipe(socket)),
     (port) => text(net.connect(port).end("abc")),
   ),
+  "a client of the unspecified address": serving(
+    () => net.createServer((socket) => socket.end(socket.localAddress.replace("::ffff:", ""))),
+    (port) => text(net.connect(port, "0.0.0.0")),
+  ),
   "several writes before a socket is destroyed": serving(
     () =>
       net.createServer((socket) => {

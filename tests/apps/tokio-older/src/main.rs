@@ -86,6 +86,12 @@ async fn sqlite(url: String) -> Result<String, sqlx::Error> {
             transaction.commit().await?;
             sqlx::query("SELECT * FROM rows").fetch_all(&pool).await?;
             sqlx::query(INSERT).fetch_one(&pool).await?;
+            // sqlx does not know of this transaction.
+            let mut connection = pool.acquire().await?;
+            for sql in ["BEGIN IMMEDIATE", INSERT, "COMMIT"] {
+                sqlx::query(sql).execute(&mut *connection).await?;
+            }
+            drop(connection);
             // It is never committed.
             sqlx::query(INSERT).execute(&mut *pool.begin().await?).await
         });

@@ -33,6 +33,8 @@ async fn main() -> std::io::Result<()> {
         .route("/", get(async || "hello"))
         .route("/blocking", get(blocking))
         .route("/page", get(page))
+        .route("/peek", get(peek))
+        .route("/temporary", get(temporary))
         .route("/slow", get(slow))
         .route("/panic", get(async || -> String { panic!("as requested") }));
     #[cfg(feature = "postgres")]
@@ -81,6 +83,30 @@ async fn blocking() -> Reply {
 
 async fn page() -> Reply {
     Ok(tokio::fs::read_to_string("page.txt").await?)
+}
+
+async fn peek() -> Reply {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpStream};
+    let listener = TcpListener::bind("0.0.0.0:0").await?;
+    let mut client = TcpStream::connect(listener.local_addr()?).await?;
+    let (mut server, _) = listener.accept().await?;
+    let (mut first, mut second, mut all) = ([0; 4], [0; 3], String::new());
+    tokio::try_join!(server.peek(&mut first), client.write_all(b"pi"))?;
+    client.write_all(b"ng").await?;
+    while server.peek(&mut second).await? < 3 {}
+    client.shutdown().await?;
+    server.read_to_string(&mut all).await?;
+    server.write_all(b"x").await?;
+    client.peek(&mut [0]).await?;
+    let refusal = client.into_std().unwrap_err().kind();
+    let [first, second] = [&first[..2], &second].map(String::from_utf8_lossy);
+    Ok(format!("{first} {second} {all} {refusal}"))
+}
+
+async fn temporary() -> Reply {
+    let file = tempfile::NamedTempFile::new()?;
+    Ok(file.path().parent().unwrap().display().to_string())
 }
 
 async fn slow() -> &'static str {
