@@ -129,10 +129,9 @@ pub struct GrantExtension {
     /// Whether the node reports the task's [outcomes](crate::RequestOutcomes), for a roll-out.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reports_requests: bool,
-    /// Whether an update has yet to accept the task's version. The task then fails if its health check
-    /// cannot run, or if its clients reach no listener.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_new_version: bool,
+    /// What the task of a new version must show before it runs.
+    #[serde(skip_serializing_if = "StartConditions::is_empty")]
+    pub start_conditions: StartConditions,
     /// The ports to which the routes of the task's version lead; 0 for its default port.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub route_ports: BTreeSet<u16>,
@@ -153,6 +152,21 @@ pub struct GrantExtension {
     /// The task's standard streams, if users can attach to it and leave again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub streams: Option<crate::StandardStreams>,
+}
+
+/// The faults that fail a starting task. Without its condition, a fault is only reported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct StartConditions {
+    /// Its health check must be able to run.
+    pub usable_check: bool,
+    /// Its routes, and one of its published TCP ports, must reach a listener.
+    pub listeners: bool,
+}
+
+impl StartConditions {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// The files of a task that its node renders as Go templates.

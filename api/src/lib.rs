@@ -153,7 +153,7 @@ pub use event_trigger::{
     TriggerSummary,
 };
 pub use exposure::FileExposure;
-pub use extension::{FileTemplates, GrantExtension, NodeExtension, PortAddress};
+pub use extension::{FileTemplates, GrantExtension, NodeExtension, PortAddress, StartConditions};
 #[doc(hidden)]
 pub use external::{ExternalServer, KnownServer, ServerAddress, ServerProtocol};
 pub use filter::has_labels;

@@ -6,7 +6,7 @@
 //! situation | outcome
 //! --- | ---
 //! all tasks run, or ran once and exited with 0, and stayed so for the monitor period | `verify: Service web converged`, success
-//! ... but a route reaches no listener, or a new service's health check cannot run | that problem, failure
+//! ... but a route reaches no listener, or a new version's health check cannot run | that problem, failure
 //! a migration still runs | the wait continues
 //! a job's tasks are complete | `job complete`, success
 //! the update is paused | `service update paused: ...`, failure

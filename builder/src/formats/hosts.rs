@@ -27,15 +27,15 @@ const UNPUBLISHED: &str =
 /// No setting of these is in a set.
 const UNREAD: &str = ".htpasswd Staticfile.auth _middleware.* lighttpd.conf web.config Web.config";
 /// The same for these paths of a project. Elsewhere, a file of that name is content.
-const UNREAD_PATHS: &str =
-    "AUTH app.yaml middleware.js middleware.ts netlify/edge-functions/* serve.json static.json";
+const UNREAD_PATHS: &str = "AUTH app.yaml middleware.js middleware.ts netlify/edge-functions/* serve.json static.json \
+    vercel.cjs vercel.js vercel.mjs vercel.mts vercel.toml vercel.ts";
 
 #[derive(Clone, Copy)]
 pub(crate) enum Format {
     Apache,
     Caddy,
-    /// The keys of its set, and the JSON pointer of the directory that is published.
-    Keys(&'static str, &'static str),
+    /// With the keys of its set.
+    Keys(&'static str),
     Ignore,
     Unread,
 }
@@ -46,18 +46,23 @@ impl Format {
         Some(match &*path.file_name()?.to_string_lossy() {
             ".htaccess" | "httpd.conf" => Self::Apache,
             "Caddyfile" => Self::Caddy,
-            "vercel.json" | "now.json" => Self::Keys(VERCEL, "/outputDirectory"),
-            "netlify.toml" => Self::Keys(NETLIFY, "/build/publish"),
-            "staticwebapp.config.json" => Self::Keys(AZURE, ""),
-            "firebase.json" => Self::Keys(FIREBASE, "/hosting/public"),
+            "vercel.json" | "now.json" => Self::Keys(VERCEL),
+            "netlify.toml" => Self::Keys(NETLIFY),
+            "staticwebapp.config.json" => Self::Keys(AZURE),
+            "firebase.json" => Self::Keys(FIREBASE),
             ".vercelignore" => Self::Ignore,
             name if is_listed(UNREAD, name) => Self::Unread,
             _ => is_listed(UNREAD_PATHS, &path.to_string_lossy()).then_some(Self::Unread)?,
         })
     }
 
-    /// The directory that the file publishes, if it names one. Fails for a setting outside the set.
-    pub(crate) fn read(self, name: &str, text: Option<&str>) -> Result<Option<String>, Finding> {
+    /// Whether the platform runs the code in `api/` instead of publishing it.
+    pub(crate) fn has_api(self) -> bool {
+        matches!(self, Self::Keys(VERCEL))
+    }
+
+    /// The directories that the file publishes, if they exist. Fails for a setting outside the set.
+    pub(crate) fn read(self, name: &str, text: Option<&str>) -> Result<Vec<String>, Finding> {
         let finding = |origin, problem: &str| Finding::new(origin, problem, text.unwrap_or(""));
         let unknown = |origin, word: &str| {
             let word =
@@ -69,17 +74,15 @@ impl Format {
             return Err(finding(Origin::file(name), "Skep does not read or run this file"));
         };
         match self {
-            Self::Caddy => others::of_caddy(text).map(Some).map_err(at_line),
-            Self::Keys(keys, root) => {
+            Self::Caddy => others::of_caddy(text).map(|root| vec![root]).map_err(at_line),
+            Self::Keys(keys) => {
                 let document = Document::parse(name, text)
                     .map_err(|it| finding(it.origin, "the file is invalid here"))?;
                 match unknown_key(&document.value, "", keys) {
                     Some(key) => {
                         Err(unknown(document.origin(&Vec::from_iter(key.split('.'))), &key))
                     }
-                    None => {
-                        Ok(document.value.pointer(root).and_then(Value::as_str).map(Into::into))
-                    }
+                    None => Ok(roots(&document.value, keys)),
                 }
             }
             Self::Ignore => {
@@ -88,9 +91,29 @@ impl Format {
                 let mut lines = (1..).zip(text.lines().map(str::trim));
                 lines
                     .find(|it| !is_known(it.1))
-                    .map_or(Ok(None), |it| Err(at_line((it.0, it.1.into()))))
+                    .map_or(Ok(Vec::new()), |it| Err(at_line((it.0, it.1.into()))))
             }
-            Self::Apache | Self::Unread => others::of_apache(text).map(|()| None).map_err(at_line),
+            Self::Apache | Self::Unread => {
+                others::of_apache(text).map(|()| Vec::new()).map_err(at_line)
+            }
+        }
+    }
+}
+
+fn roots(settings: &Value, keys: &str) -> Vec<String> {
+    let text = |of: &Value, pointer: &str| Some(of.pointer(pointer)?.as_str()?.to_owned());
+    match keys {
+        VERCEL => vec![text(settings, "/outputDirectory").unwrap_or_else(|| "public".to_owned())],
+        NETLIFY => {
+            let parts = ["/build/base", "/build/publish"].map(|it| text(settings, it));
+            let parts = Vec::from_iter(parts.iter().flatten().map(|it| it.trim_matches('/')));
+            vec![parts.join("/")]
+        }
+        // Firebase has one site, or a list of them.
+        _ => {
+            let hosting = &settings["hosting"];
+            let sites = hosting.as_array().map_or(std::slice::from_ref(hosting), Vec::as_slice);
+            sites.iter().filter_map(|it| text(it, "/public")).collect()
         }
     }
 }

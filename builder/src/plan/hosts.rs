@@ -19,6 +19,8 @@ const MAY_PUBLISH: Effect =
     Effect::risky("the site may publish files that were not public with that setting", FIX);
 /// The usual names of nginx's settings.
 const OF_NGINX: &str = "nginx.conf default.conf";
+/// Azure's earlier file of rules. Apps have other files of that name.
+const OF_AZURE: &str = "routes.json";
 
 /// What a container's settings mean for the files of its site.
 #[derive(Default)]
@@ -100,9 +102,26 @@ pub(super) fn check(
         let mut roots = Vec::new();
         if let Some(format) = Format::of(path) {
             match format.read(&name, text.as_deref()) {
-                Ok(own) => roots.extend(own.map(PathBuf::from)),
+                Ok(own) => roots.extend(own.into_iter().map(PathBuf::from)),
                 Err(unknown) => findings.push(unknown),
             }
+            if format.has_api() && files.iter().any(|it| is_function(it)) {
+                findings.push(finding("the code in `api/` does not run, and would be published"));
+            }
+            // Without its build, the site would consist of the sources.
+            let is_unbuilt = |it: &PathBuf| {
+                DIRECTORIES[2..].iter().any(|output| it.ends_with(output)) && !project.has(it)
+            };
+            if location.name == "."
+                && matches!(format, Format::Keys(_))
+                && roots.iter().any(is_unbuilt)
+            {
+                findings.push(finding("it publishes only a directory that is not built yet"));
+            }
+        } else if path.ends_with(OF_AZURE) {
+            let has_roles = text.as_deref().is_some_and(|it| it.contains("allowedRoles"));
+            findings
+                .extend(has_roles.then(|| finding("`allowedRoles` is not reproduced by a site")));
         } else if is_nginx(path) {
             let settings = Settings::read(&name, text.as_deref().unwrap_or("}"), &Texts::new());
             findings.extend(settings.findings);
@@ -130,6 +149,11 @@ pub(super) fn check(
     PathRules { findings, omitted: Vec::new() }.check(&files, report);
 }
 
+fn is_function(file: &Path) -> bool {
+    let extension = file.extension().unwrap_or_default().to_string_lossy();
+    file.starts_with("api") && is_listed("cjs go js mjs py rb rs ts tsx", &extension)
+}
+
 fn has_name(path: &Path, names: &str) -> bool {
     is_listed(names, &path.file_name().unwrap_or_default().to_string_lossy())
 }
@@ -139,6 +163,7 @@ fn rule_files<'a>(all: &[&'a Facts]) -> Vec<(&'a Path, Option<String>)> {
     let is_wanted = |path: &Path| {
         Format::of(path).is_some()
             || has_name(path, OF_NGINX)
+            || path.ends_with(OF_AZURE)
             || site_rules::is_rule_file(&path.to_string_lossy())
     };
     let mut files = Vec::new();

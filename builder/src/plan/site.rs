@@ -270,6 +270,7 @@ fn check_effects(
         let text = format!(
             "{file} is served instead of its redirect; to redirect it, add `!` to the status, as in `302!`"
         );
-        report.warn(&origin(site_rules::REDIRECTS), text);
+        let rules = location.facts.text(path(site_rules::REDIRECTS)).unwrap_or_default();
+        hosts::stop(Finding::new(origin(site_rules::REDIRECTS), &text, rules), report);
     }
 }

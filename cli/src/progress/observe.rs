@@ -83,7 +83,8 @@ pub(super) async fn failing_problem(
     let Some(task) = tasks.iter().find(|it| it.is_wanted() && !it.status.err.is_empty()) else {
         return Ok(None);
     };
-    let is_first = service.previous.is_none() && service.update_status.is_none();
+    // Scaling, for example, begins no update.
+    let is_new = service.previous.is_none() || service.update_status.is_some();
     let has_continued = service.update_state() == Some(UpdateState::Completed)
         && service
             .spec
@@ -98,7 +99,7 @@ pub(super) async fn failing_problem(
             "route-unreachable" => {
                 "listen on 0.0.0.0 at the route's `port`, or set `any_listener`".to_owned()
             }
-            "health-check-unusable" if is_first => Healthcheck::REMEDY.to_owned(),
+            "health-check-unusable" if is_new => Healthcheck::REMEDY.to_owned(),
             "requests-failing" if has_continued => format!("see `skep service logs {name}`"),
             _ => return None,
         };

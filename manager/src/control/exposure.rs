@@ -26,8 +26,10 @@ impl Inner {
         if !may_expose_files(spec) {
             return Ok(Vec::new());
         }
-        self.pull_if_it_has_files(spec).await?;
         let name = &spec.task.component.image;
+        if let Err(error) = self.pull_if_it_has_files(spec).await {
+            tracing::info!(image = %name, %error, "cannot pull the image to inspect its files");
+        }
         let image = match self.store.runnable(name).await {
             Ok(image) => image,
             Err(error) => {
@@ -64,7 +66,14 @@ impl Inner {
         if is_unchanged || (component.env.is_empty() && component.configs.is_empty()) {
             return Ok(());
         }
-        self.pull_if_it_has_files(spec).await?;
+        // Otherwise a secret would be stored as a variable.
+        self.pull_if_it_has_files(spec).await.map_err(|error| Error {
+            message: format!(
+                "service {}: cannot read the variables of its image: {}",
+                spec.name, error.message
+            ),
+            ..error
+        })?;
         let Some(app) = self.store.app(&component.image).await else { return Ok(()) };
         let templates = secret_templates(&self.view(), spec, &found.configs);
         found.secrets.extend(take_secret_variables(spec, &app, &templates)?);
@@ -99,9 +108,7 @@ impl Inner {
             return Ok(());
         }
         let auth = credentials(component.registry_auth.as_ref())?;
-        if let Err(error) = self.store.pull(name, &auth, &Silent).await {
-            tracing::info!(image = %name, %error, "cannot pull the image to inspect its files");
-        }
+        self.store.pull(name, &auth, &Silent).await?;
         Ok(())
     }
 }

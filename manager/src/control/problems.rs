@@ -185,6 +185,7 @@ impl Inner {
         faults.failing_requests = tasks(&report.failing_requests);
         faults.failing_triggers = tasks(&report.failing_triggers);
         faults.unreachable_routes = tasks(&report.unreachable_routes);
+        faults.unreachable_ports = tasks(&report.unreachable_ports);
         faults.unusable_checks = tasks(&report.unusable_checks);
         faults.written_layers = tasks(&report.written_layers);
         faults.baseline_tasks = tasks(&report.baseline_tasks);

@@ -105,7 +105,7 @@ impl ShellCheck {
         &self,
         running: &dyn Running,
         member: &Member,
-        is_new_version: bool,
+        must_run: bool,
     ) -> Result<(), String> {
         let (output, _calls) = (Arc::new(CapturedOutput::default()), member.allow_own_calls());
         let mut request = ChildRequest::new(self.command.clone(), output.clone());
@@ -120,7 +120,7 @@ impl ShellCheck {
                 let cause = cause.escape_debug().to_string();
                 member.log_skipped_check(&cause);
                 let notice = format!("its health check cannot run: {cause}");
-                if is_new_version {
+                if must_run {
                     return Err(notice);
                 }
                 self.notice.get_or_init(|| notice);

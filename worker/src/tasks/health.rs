@@ -1,6 +1,6 @@
 //! Runs a task's health checks on the core's schedule, and waits for the listeners of a server.
 //!
-//! | the task | of a new version | of one that is rolled out |
+//! | the task | under the [`StartConditions`] of an update | otherwise |
 //! |---|---|---|
 //! | has a check that cannot run | fails that check | passes it, with a notice |
 //! | has a route that reaches none of its listeners | is unhealthy after [`OTHER_LISTENER_WAIT_MAX`] | runs after that time |
@@ -16,7 +16,7 @@ use http_body_util::{BodyExt, Collected, Full, LengthLimitError, Limited};
 use hyper::client::conn::http1;
 use hyper::header::{CONTENT_TYPE, HeaderMap};
 use hyper::{Request, StatusCode};
-use skep_api::{HealthGrant, HealthRequest, Probe, WorkloadKind};
+use skep_api::{HealthGrant, HealthRequest, Probe, StartConditions, WorkloadKind};
 use skep_http::{Upgrades, handshake};
 use skep_runtime::{HttpBody, Pipe};
 use skep_worker_core::{Health, HealthState};
@@ -54,8 +54,8 @@ pub(crate) struct Patient {
     pub(crate) running: Arc<dyn Running>,
     /// It replaces the probe.
     pub(crate) in_shell: Option<ShellCheck>,
-    /// Whether an update depends on its start.
-    pub(crate) is_new_version: bool,
+    /// They apply until it is healthy.
+    pub(crate) conditions: StartConditions,
 }
 
 /// What the checks of a run have found.
@@ -92,7 +92,7 @@ pub(crate) async fn watch(
         let notice = patient.notice();
         if (before, health.state) == (HealthState::Starting, HealthState::Healthy) {
             let found = patient.first_verdict().await;
-            (health.state, patient.is_new_version) = (found.state, false);
+            (health.state, patient.conditions) = (found.state, StartConditions::default());
             report(found).await;
         } else if health.state != before || notice != noticed {
             report(Finding { state: health.state, said: said.clone(), notice }).await;
@@ -103,7 +103,7 @@ pub(crate) async fn watch(
 impl Patient {
     /// Why the clients that the task must serve get no connection, if they do not.
     pub(crate) fn unreachable(&self) -> Option<String> {
-        let ports = || self.member.unreachable_ports().filter(|_| self.is_new_version);
+        let ports = || self.member.unreachable_ports().filter(|_| self.conditions.listeners);
         self.member.unreachable_route().or_else(ports)
     }
 
@@ -114,11 +114,11 @@ impl Patient {
             let limit = match self.member.listeners() {
                 Some(_) => OTHER_LISTENER_WAIT_MAX,
                 // The update's start deadline applies, which interrupts no migration.
-                None if self.is_new_version => Duration::MAX,
+                None if self.conditions.listeners => Duration::MAX,
                 None => FIRST_LISTENER_WAIT_MAX,
             };
             if tokio::time::timeout(limit, changes.changed()).await.is_err() {
-                state = if self.is_new_version { HealthState::Unhealthy } else { state };
+                state = if self.conditions.listeners { HealthState::Unhealthy } else { state };
                 break;
             }
         }
@@ -131,7 +131,7 @@ impl Patient {
 
     async fn ask(&self, probe: &Probe) -> Result<(), String> {
         if let Some(check) = &self.in_shell {
-            return check.run(&*self.running, &self.member, self.is_new_version).await;
+            return check.run(&*self.running, &self.member, self.conditions.usable_check).await;
         }
         let of_trigger = (*probe == Probe::Default).then(|| self.running.default_probe());
         match of_trigger.as_ref().unwrap_or(probe) {

@@ -4,7 +4,7 @@ use super::is_listed;
 
 /// In lower case. These do not decide whether a visitor gets a file.
 const OF_APACHE: &str = "<ifmodule </ifmodule> <files </files> <filesmatch </filesmatch> addcharset \
-    adddefaultcharset addencoding addoutputfilterbytype addtype errordocument expires* fileetag \
+    adddefaultcharset addencoding addoutputfilterbytype errordocument expires* fileetag \
     header rewritebase rewriteengine serversignature";
 const OPTIONS: &str = "-indexes -multiviews +followsymlinks followsymlinks";
 
@@ -32,6 +32,10 @@ pub(crate) fn of_apache(text: &str) -> Result<(), Unknown> {
             ("rewriterule", rest) => {
                 std::mem::take(&mut is_for_missing) || matches!(rest, [_, "-", "[L]"])
             }
+            // Such a type selects a program that runs the file.
+            ("addtype", [kind, ..]) => !["x-httpd", "php", "server-parsed"]
+                .iter()
+                .any(|it| kind.to_lowercase().contains(it)),
             ("options", all) => all.iter().all(|it| is_listed(OPTIONS, &it.to_lowercase())),
             ("directoryindex", ["index.html", ..]) | ("require", ["all", "granted"]) => true,
             _ => is_listed(OF_APACHE, &name),

@@ -88,7 +88,9 @@ pub(super) fn read(
             |it: &str| Finding::new(Origin::file(&name), it, text.as_deref().unwrap_or(""));
         if path == Path::new("/etc/caddy/Caddyfile") {
             match Format::Caddy.read(&name, text.as_deref()) {
-                Ok(root) => server.root = root.map(|it| files::absolute(&stage.directory, &it)),
+                Ok(root) => {
+                    server.root = root.first().map(|it| files::absolute(&stage.directory, it))
+                }
                 Err(unknown) => findings.push(unknown),
             }
         } else if text.is_none() {

@@ -240,6 +240,12 @@ fn a_rule_file_in_any_directory_is_in_its_set_or_stops_the_build() {
         (r#"staticwebapp.config.json>{"routes": [{"allowedRoles": ["a"]}]}"#, "`routes."),
         (r#"firebase.json>{"hosting": {"public": ".", "ignore": ["**/.*"]}}"#, ""),
         (r#"firebase.json>{"hosting": {"ignore": ["staff/**"]}}"#, "`hosting.ignore`"),
+        (r#"firebase.json>{"hosting": [{"public": "staff"}]}"#, "only one directory"),
+        ("netlify.toml>build.base = 'staff/'", "only one directory"),
+        ("netlify.toml>build.publish = 'dist'", "not built yet"),
+        ("vercel.ts>", "does not read or run"),
+        (".htaccess>AddType application/wasm .wasm", ""),
+        (".htaccess>AddType application/x-httpd-php .html", "`AddType`"),
         ("staff/web.config>", "does not read"),
         ("functions/staff/_middleware.js>export const onRequest = guard", "does not run"),
         ("staff/_headers>/*\n  Basic-Auth: a:hush", "not at the site's root"),
@@ -250,5 +256,21 @@ fn a_rule_file_in_any_directory_is_in_its_set_or_stops_the_build() {
         expect(&risks, expected, file);
         let served = files.split(' ').filter(|it| !skep_api::site_rules::is_rule_file(it));
         assert_eq!(Vec::from_iter(served), ["index.html", "staff/a.txt"], "{file}");
+    }
+}
+
+#[test]
+fn files_that_a_platform_withholds_without_a_setting_stop_the_build() {
+    for (files, expected) in [
+        ("vercel.json>{}|api/login.js>", "`api/` does not run"),
+        ("vercel.json>{}|api/list.json>", ""),
+        ("api/client.js>", ""),
+        ("vercel.json>{}|public/index.html>", "only one directory"),
+        (r#"routes.json>{"routes": [{"allowedRoles": ["a"]}]}"#, "`allowedRoles`"),
+        (r#"routes.json>["/"]"#, ""),
+        ("wrangler.toml>|staff/a.txt>|_redirects>/staff/* / 302", "instead of its redirect"),
+    ] {
+        let facts = read(project(&format!("index.html>|{files}")).path(), "");
+        expect(&published(&facts, ".", None).1, expected, files);
     }
 }

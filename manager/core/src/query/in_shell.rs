@@ -54,7 +54,13 @@ fn admit_health_script(view: &View, service: &Service) -> Result<()> {
         return Ok(());
     }
     check.check_program(service.workload.as_ref())?;
-    let is_same = stored.spec.task.component.image == service.spec.task.component.image
+    // Any of these may supply the program.
+    let supply = |it: &Service| {
+        let ComponentSpec { image, configs, secrets, mounts, env, .. } =
+            it.spec.task.component.clone();
+        (image, configs, secrets, mounts, env.into_iter().rfind(|it| it.starts_with("PATH=")))
+    };
+    let is_same = supply(stored) == supply(service)
         && health_script(stored).is_some_and(|it| it.test == check.test);
     let is_reported = |task: &Task| {
         task.is_wanted()

@@ -97,7 +97,7 @@ fn level_9_records() -> [Change; 11] {
     let faults = json!({
         "failing_requests": [id], "failing_triggers": [id], "full_stores": [id],
         "failing_devices": {"/dev/i2c-1@0x48": "silent"},
-        "unreachable_routes": [id], "unusable_checks": [id],
+        "unreachable_routes": [id], "unreachable_ports": [id], "unusable_checks": [id],
     });
     let order = json!({
         "to": "5m", "at": 1, "command": "skep", "keeps_data": false, "replaces_data": true,

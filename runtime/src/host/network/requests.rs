@@ -91,7 +91,8 @@ struct OpenRequest {
     /// A server may write its status line in pieces.
     status: [u8; STATUS_BYTES],
     written: usize,
-    has_client_closed: bool,
+    /// Whether the client has left early, or the response may have passed unseen.
+    may_go_unanswered: bool,
 }
 
 impl Turns {
@@ -104,7 +105,7 @@ impl Turns {
         match (side, &mut *open) {
             (Side::Client, None) if METHODS.iter().any(|it| bytes.starts_with(it.as_bytes())) => {
                 let (began, status) = (Instant::now(), [0; STATUS_BYTES]);
-                *open = Some(OpenRequest { began, status, written: 0, has_client_closed: false });
+                *open = Some(OpenRequest { began, status, written: 0, may_go_unanswered: false });
             }
             (Side::Server, Some(request)) => {
                 let count = bytes.len().min(STATUS_BYTES - request.written);
@@ -116,8 +117,10 @@ impl Turns {
                     return;
                 }
                 match status.get("HTTP/1.1 ".len()..).unwrap_or_default() {
-                    // The final response follows.
-                    b"100" | b"102" | b"103" => request.written = 0,
+                    // The final response follows, unless it was in the same write.
+                    b"100" | b"102" | b"103" => {
+                        (request.written, request.may_go_unanswered) = (0, true);
+                    }
                     [first, _, _] => {
                         self.counter.count(*first >= b'5');
                         *open = None;
@@ -135,8 +138,8 @@ impl Turns {
         let Some(request) = &mut *open else { return };
         let is_late = request.began.elapsed() >= WAIT_MAX;
         if side == Side::Client && !is_late {
-            request.has_client_closed = true;
-        } else if open.take().is_some_and(|request| !request.has_client_closed) {
+            request.may_go_unanswered = true;
+        } else if open.take().is_some_and(|request| !request.may_go_unanswered) {
             self.counter.count(true);
         }
     }
@@ -154,6 +157,7 @@ mod tests {
             (">GET / |<HTTP/1.1 200 OK|<HTTP/1.1 500 in a body|>GET / |<HTTP/1.0 404 |<", (0, 2)),
             (">POST / |>GET in a body|<HTTP/1.1 |<5|<03 Busy|>GET / |<HTTP/1.1 500", (2, 2)),
             (">PUT / |<HTTP/1.1 100 Continue|>body|<HTTP/1.1 500", (1, 1)),
+            (">GET / |<HTTP/1.1 103 Early Hints HTTP/1.1 200|<", (0, 0)),
             (">PUT / |<HTTP/1.1 413|>the rest|<", (0, 1)),
             (">GET / |<HTTP/1.1 101|>frame|<", (0, 1)),
             (">GET / |<", (1, 1)),

@@ -89,7 +89,7 @@ fn patient(kind: WorkloadKind, says: &'static str, published: &[u16]) -> Patient
         running,
         request: Box::default(),
         in_shell: None,
-        is_new_version: false,
+        conditions: Default::default(),
     }
 }
 
@@ -184,7 +184,8 @@ async fn a_server_starts_once_its_clients_reach_a_listener() {
         (false, None, Some(80), (Healthy, 0)),
     ] {
         let server = patient(WorkloadKind::Command, "", published.as_slice());
-        let (server, began) = (Patient { is_new_version, ..server }, tokio::time::Instant::now());
+        let conditions = StartConditions { listeners: is_new_version, usable_check: false };
+        let (server, began) = (Patient { conditions, ..server }, tokio::time::Instant::now());
         server.member.set_route_ports(&route.into_iter().collect());
         let verdict = async { (server.first_verdict().await.state, began.elapsed().as_secs()) };
         let listening = async {

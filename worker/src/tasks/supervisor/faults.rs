@@ -65,7 +65,11 @@ impl<E: Engine> Supervisor<E> {
             }
             let has_started = entry.seen.health != Some(HealthState::Starting);
             let member = self.parts.fabric.members(std::iter::once(*id)).pop();
-            let route = member.filter(|_| has_started).and_then(|it| it.unreachable_route());
+            let member = member.filter(|_| has_started);
+            if member.as_ref().is_some_and(|it| it.unreachable_ports().is_some()) {
+                report.unreachable_ports.push(id.to_string());
+            }
+            let route = member.and_then(|it| it.unreachable_route());
             let has_news = route != entry.unreachable_route;
             entry.unreachable_route = route;
             if entry.unreachable_route.is_some() {
@@ -100,6 +104,7 @@ impl<E: Engine> Supervisor<E> {
             &mut report.failing_requests,
             &mut report.failing_triggers,
             &mut report.unreachable_routes,
+            &mut report.unreachable_ports,
             &mut report.unusable_checks,
             &mut report.written_layers,
             &mut report.baseline_tasks,

@@ -171,8 +171,9 @@ impl<E: Engine> Supervisor<E> {
                     running: running.clone(),
                     in_shell: in_shell.check,
                     // A task that resumes has been accepted before.
-                    is_new_version: granted.is_new_version
-                        && task.status.state < TaskState::Running,
+                    conditions: Some(granted.start_conditions)
+                        .filter(|_| task.status.state < TaskState::Running)
+                        .unwrap_or_default(),
                 };
                 entry.begin_run(id, &*ready, (health, patient), &self.sender);
                 (entry.running, entry.serial_ports) = (Some(running), serial_ports);

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use skep_api::{
     Compat, Id, Node, Origin, PortConfig, PublishMode, Service, ServiceSpec, Slot, SpecVersion,
-    Task, Time, UpdateState, Workload,
+    StartConditions, Task, Time, UpdateFailureAction, UpdateState, Workload,
 };
 
 use crate::query::constraint::Constraint;
@@ -210,14 +210,24 @@ pub(crate) fn is_previous(view: &View, task: &Task) -> bool {
     of_previous(view, task).is_some()
 }
 
-/// Whether `task` has the version of an update that may still fail. Assignments follow the service,
-/// not its record.
-pub(crate) fn is_new_version(view: &View, task: &Task) -> bool {
-    view.service(task.service).is_some_and(|service| {
-        matches!(service.update_state(), Some(UpdateState::Updating | UpdateState::Paused))
+/// What `task` must show before it runs, so that a fault fails its update. The fields that this reads
+/// change only together with the service, which assignments follow.
+pub(crate) fn start_conditions(view: &View, task: &Task) -> StartConditions {
+    let of_update = |service: &Service| {
+        let is_new = matches!(service.update_state()?, UpdateState::Updating | UpdateState::Paused)
             && view.compat() == Compat::Skep
-            && is_up_to_date(view, service, task)
-    })
+            && is_up_to_date(view, service, task);
+        let tolerated = Rollout::of(view, service).filter(|_| is_new)?.tolerated;
+        // Such an update would wait forever for a task that neither starts nor ends.
+        let never_fails = service.spec.update.as_ref().is_some_and(|it| {
+            it.failure_action == UpdateFailureAction::Continue || it.max_failure_ratio >= 1.0
+        });
+        Some(StartConditions {
+            usable_check: !tolerated.unusable_check,
+            listeners: !tolerated.missing_listener && !never_fails,
+        })
+    };
+    view.service(task.service).and_then(of_update).unwrap_or_default()
 }
 
 /// What the image of `task` is, as far as managers know.

@@ -477,7 +477,7 @@ fn the_stored_format_is_pinned() {
     let stored = concat!(
         r#"{"previous":3,"workload":{"is_http":true,"platform":"wasip2","needs":["wasi:sockets/"]},"#,
         r#""first":9,"stage":1,"opened_at":5,"watched_since":7,"passed":true,"halted":"why","#,
-        r#""accepted":["2"]}"#
+        r#""accepted":["2"],"tolerated":{"unusable_check":true,"missing_listener":false}}"#
     );
     let record: Rollout = serde_json::from_str(stored).unwrap();
     assert_eq!(serde_json::to_string(&record).unwrap(), stored);

@@ -51,7 +51,7 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     extension.nocopy = super::grant::nocopy(view, task, spec);
     extension.reports_requests = crate::query::rollout::failed_requests::is_reported(view, task);
     if settings.external.is_none() {
-        extension.is_new_version = crate::query::rollout::is_new_version(view, task);
+        extension.start_conditions = crate::query::rollout::start_conditions(view, task);
         extension.route_ports = route_ports(view, task);
     }
     extension.slot = crate::query::owned_slot::grant(view, task).map(Box::new);

@@ -2,7 +2,7 @@
 //!
 //! | kind | while |
 //! |---|---|
-//! | `volume-left-behind` | a slot has run without a copy of its data that still exists |
+//! | `volume-left-behind` | a slot has run without a copy of its data that still exists, or whose disk may return |
 //! | `volume-ambiguous` | an unused copy may have data that the current one lacks |
 //! | `volume-move-failing` | a move has no destination, its last attempt failed, or its source is down |
 
@@ -41,7 +41,8 @@ pub(super) fn problems(view: &View, now: Time) -> Vec<Problem> {
 
 fn missed(view: &View, volume: &Volume, copy: &EarlierCopy) -> Option<Problem> {
     let (name, node, own) = (&volume.name, copy.node, view.volume(&volume.name, copy.node));
-    if !copy.is_missed() || !view.holds_volume(name, node) {
+    let is_missing = copy.cause == CopyCause::Left && view.missing_volume(name, node).is_some();
+    if !copy.is_missed() || !(is_missing || view.holds_volume(name, node)) {
         return None;
     }
     let names = [name.clone()].into();
@@ -52,6 +53,13 @@ fn missed(view: &View, volume: &Volume, copy: &EarlierCopy) -> Option<Problem> {
     let (old, new, user) = (hostname(view, node), hostname(view, volume.node), &service.spec.name);
     let others = || own.iter().flat_map(|it| it.slots.keys());
     let (kind, cause) = match copy.cause {
+        CopyCause::Left if is_missing => (
+            LEFT_BEHIND,
+            format!(
+                "{user}.{slot} started on {new} without the data of volume {name}, which is missing on \
+                 {old}; attach its disk, or run `skep volume abandon --node {old} {name}`"
+            ),
+        ),
         CopyCause::Left => (
             LEFT_BEHIND,
             format!(
@@ -76,6 +84,7 @@ fn missed(view: &View, volume: &Volume, copy: &EarlierCopy) -> Option<Problem> {
     let can_copy = !is_shared && is_supported(view, node) && is_supported(view, volume.node);
     let to = if can_copy && view.is_sound(volume.node) { &new } else { &old };
     let command = match view.level() >= VOLUME_MOVES_LEVEL {
+        _ if is_missing => "skep volume ls --all".to_owned(),
         true => format!("skep volume move --replace --from {old} {name} {to}"),
         false => format!("skep service update --constraint-add node.id=={node} {user}"),
     };

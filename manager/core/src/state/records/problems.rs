@@ -45,6 +45,9 @@ pub struct NodeFaults {
     /// The tasks with a route that reaches none of their listeners.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unreachable_routes: BTreeSet<Id<Task>>,
+    /// The tasks that listen on none of their published TCP ports. An update then requires none.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unreachable_ports: BTreeSet<Id<Task>>,
     /// The tasks whose health check cannot run.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unusable_checks: BTreeSet<Id<Task>>,

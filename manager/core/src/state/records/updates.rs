@@ -25,9 +25,27 @@ pub(crate) struct Rollout {
     pub(crate) halted: Option<String>,
     /// The slots whose failures an earlier stage or a forced promotion tolerated.
     pub(crate) accepted: BTreeSet<String>,
+    /// What the previous version already got wrong, and so does not fail the new one.
+    #[serde(default, skip_serializing_if = "Tolerated::is_empty")]
+    pub(crate) tolerated: Tolerated,
     /// Empty below feature level 7.
     #[serde(default, skip_serializing_if = "RequestFindings::is_empty")]
     pub(crate) requests: RequestFindings,
+}
+
+/// The faults that stop no new task of an update.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Tolerated {
+    /// A health check that cannot run, because only secrets and configs have changed.
+    pub(crate) unusable_check: bool,
+    /// Published ports or routes without a listener.
+    pub(crate) missing_listener: bool,
+}
+
+impl Tolerated {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 impl Record for Rollout {

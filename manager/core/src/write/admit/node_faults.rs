@@ -13,6 +13,7 @@ impl NodeFaults {
             &mut self.failing_requests,
             &mut self.failing_triggers,
             &mut self.unreachable_routes,
+            &mut self.unreachable_ports,
             &mut self.unusable_checks,
             &mut self.written_layers,
             &mut self.baseline_tasks,

@@ -27,7 +27,9 @@ use crate::query::outdated::Outdated;
 use crate::query::rollout::{previous_spec, restored_workload, unplaced};
 use crate::query::tasks::is_failure;
 use crate::query::updates::{is_rolling_back, replaces_tasks};
-use crate::state::{Change, KeptWorkload, Object, Rollout, View, not_found, refused};
+use crate::state::{
+    Change, KeptWorkload, NodeFaults, Object, Rollout, Tolerated, View, not_found, refused,
+};
 use crate::write::decide::{stages, withdrawal};
 use crate::write::routes::rollback::with_edits;
 use crate::write::secret_rotation;
@@ -247,21 +249,42 @@ fn record(view: &View, stored: &Service, next: &Service) -> Option<Rollout> {
         return (is_replaced && !next.spec.mode.is_job() && can_return()).then(|| {
             let workload = stored.workload.clone().map(KeptWorkload);
             let previous = unplaced::before_failure(view, stored).unwrap_or(stored.spec_version).0;
-            Rollout { previous, workload, first, ..Rollout::default() }
+            let missing_listener = view.tasks_of(stored.id).any(|it| lacks_listener(view, it));
+            let tolerated = Tolerated {
+                missing_listener,
+                unusable_check: is_rotation(&stored.spec, &next.spec),
+            };
+            Rollout { previous, workload, first, tolerated, ..Rollout::default() }
         });
     };
     if !replaces_tasks(previous, &next.spec) {
         return None;
     }
+    let tolerated =
+        Tolerated { unusable_check: is_rotation(previous, &next.spec), ..record.tolerated };
     let Rollout { previous, workload, .. } = record.clone();
     Some(if is_replaced || record.is_ahead_of(stored) {
-        Rollout { previous, workload, first, ..Rollout::default() }
+        Rollout { previous, workload, first, tolerated, ..Rollout::default() }
     } else if view.service_settings(stored).stages != view.service_settings(next).stages {
         record.opening(0, Time::ZERO, &[])
     } else if stored.spec.task != next.spec.task {
         Rollout { halted: None, ..record.clone() }
     } else {
         record.clone()
+    })
+}
+
+/// Whether the tasks of two specs differ only in their secrets and configs.
+fn is_rotation(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let mut rotated = old.clone();
+    rotated.task.component.secrets.clone_from(&new.task.component.secrets);
+    rotated.task.component.configs.clone_from(&new.task.component.configs);
+    !replaces_tasks(&rotated, new)
+}
+
+fn lacks_listener(view: &View, task: &skep_api::Task) -> bool {
+    NodeFaults::around(view, task).filter(|_| task.is_wanted()).is_some_and(|it| {
+        it.unreachable_ports.contains(&task.id) || it.unreachable_routes.contains(&task.id)
     })
 }
 

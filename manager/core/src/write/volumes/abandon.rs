@@ -50,7 +50,11 @@ pub fn admit_abandon(view: &View, name: &str, node: Option<&str>) -> Result<(Vec
         Wait::Missing => {
             edit.forget(name, node);
             pages.forget(name);
-            format!("Gave up the missing volume {name} of {host}. Its tasks start on an empty one.")
+            let tasks = match view.is_earlier_copy(name, node) {
+                true => "keep the current copy",
+                false => "start on an empty one",
+            };
+            format!("Gave up the missing volume {name} of {host}. Its tasks {tasks}.")
         }
         Wait::Away(slots) => {
             let tasks = name_some(slots.iter().cloned()).unwrap_or_default();

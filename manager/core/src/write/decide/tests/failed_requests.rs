@@ -2,7 +2,7 @@
 
 use skep_api::{LatestRequests, RequestOutcomes, Workload, WorkloadKind};
 
-use crate::state::RequestFindings;
+use crate::state::{NodeFaults, RequestFindings};
 use crate::tests::{Cluster, cluster, service_spec};
 use crate::{
     Change, Object, Promotion, RequestTally, RolloutStatus, admit_create_service,
@@ -186,6 +186,28 @@ fn a_task_that_has_recovered_is_cleared_and_only_then_can_its_update_resume() {
     update.report_with("web.1", [(20, 60), (0, 0)], latest(20, 40));
     update.swarm.run("update web image=web:2\nrun");
     assert_eq!(update.after(9).state, "completed");
+}
+
+#[test]
+fn a_fault_of_the_previous_version_stops_no_task_of_a_rotation() {
+    for (was_closed, update, expected) in [
+        (false, "image=web:2", (true, true)),
+        (true, "image=web:2", (true, false)),
+        (true, "secret=key", (false, false)),
+        (false, "image=web:2 update.action=continue", (true, false)),
+        (false, "replicas=2", (false, false)),
+    ] {
+        let mut swarm = cluster("node n1\nsecret key\nsvc web port=80:80\nrun");
+        swarm.apply(vec![Change::Level(crate::FEATURE_LEVEL)]);
+        let (task, mut faults) = (swarm.find("web.1"), NodeFaults::default());
+        faults.unreachable_ports.extend(was_closed.then_some(task.id));
+        swarm.apply(Vec::from_iter(faults.admit(&swarm.view(), task.node.unwrap()).unwrap()));
+        swarm.run(&format!("update web {update}\ndecide"));
+        let view = swarm.view();
+        let newest = view.tasks_of(task.service).max_by_key(|it| it.spec_version).unwrap();
+        let found = crate::query::rollout::start_conditions(&view, newest);
+        assert_eq!((found.usable_check, found.listeners), expected, "{update}");
+    }
 }
 
 #[test]

@@ -87,6 +87,17 @@ fn a_missing_volume_is_expected_until_it_returns_or_is_abandoned() {
 }
 
 #[test]
+fn data_that_was_left_behind_stays_a_problem_while_its_disk_is_missing() {
+    let left = "update db label=skep.volume_affinity:preferred; node n3 down; holds n1 data";
+    for (end, expected) in [("holds n3 data", "left-behind"), ("abandon n3", "")] {
+        let mut swarm = after(&format!("{left}; node n3 ready; loses n3"));
+        assert!(cause(&swarm).contains("which is missing on n3"), "{}", cause(&swarm));
+        play(&mut swarm, end);
+        assert_eq!(problem_kinds(&swarm), expected, "{end}");
+    }
+}
+
+#[test]
 fn an_earlier_run_does_not_bring_an_abandoned_volume_back() {
     let mut swarm = after("wait 10; update db env=A=1; wait 10; loses n3; lead; abandon; lead");
     assert!(!is_expected(&swarm, "db.1"));
