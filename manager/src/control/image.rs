@@ -237,6 +237,8 @@ impl Found {
         let needed =
             |image: &str| [self.usable_imports(images, image), images.needs(image)].concat();
         skep_manager_core::note_interfaces(view, changes, needed);
+        let mut services = changes.iter().filter_map(Change::written_service);
+        services.try_for_each(|service| skep_manager_core::admit_shell_use(view, service))?;
         skep_manager_core::note_rollback_workloads(view, changes);
         skep_manager_core::note_triggers(view, changes, |image| images.triggers(image))?;
         for (name, info) in &self.loaded {
@@ -274,7 +276,6 @@ impl Found {
                 skep_manager_core::admit_library(&service.spec)?;
             }
             admit_workload(service)?;
-            skep_manager_core::admit_shell_use(view, service)?;
         }
         Ok(())
     }
