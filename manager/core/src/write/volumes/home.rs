@@ -5,7 +5,7 @@
 //! | a slot has run on a node | it uses that node's copy of each of its volumes |
 //! | ... and had used another copy | that one is `Left`. Its idle slots follow, unless a busy slot or a replica keeps it a volume of its own. The slot still misses the copies that it had left before. |
 //! | ... for the first time, although an unused copy is elsewhere | that one is `Unknown` |
-//! | ... or although an earlier task, also of a removed service, may have run unseen on another node | that node's copy is `Unknown` |
+//! | ... or although an earlier task, also of a removed service or since its volume was given up, may have run unseen on another node | that node's copy is `Unknown` |
 //! | a task was sent away from its data, and has not been seen running | its copy is `Unknown` |
 //! | a slot without a home mounts a restored volume | it uses that |
 //! | a node has joined again under a new ID | its copies keep their roles |
@@ -80,7 +80,7 @@ fn record_run(edit: &mut Edit<'_>, copies: &mut Copies<'_>, task: &Task) -> Opti
         if is_due {
             follow(edit, &mounts, (&name, node), at.max(known_ns + 1));
         }
-        if is_due && used.is_empty() {
+        if is_due && used.iter().all(|it| it.is_removed) {
             for other in [unseen_runs(view, task, &name), copies.abandoned(&mounts, &name)].concat()
             {
                 suspect(edit, (&name, &key), other);

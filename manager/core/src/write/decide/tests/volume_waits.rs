@@ -106,6 +106,16 @@ fn an_earlier_run_does_not_bring_an_abandoned_volume_back() {
 }
 
 #[test]
+fn a_task_that_ran_unseen_after_an_abandon_leaves_an_unknown_copy() {
+    let mut swarm = after("loses n3");
+    swarm.run("update db env=A=1\ndecide\nstate db.1/a shutdown\ndecide");
+    swarm.apply(admit_abandon(&swarm.view(), "data", None).unwrap().0);
+    swarm.run("decide\nnode n3 down");
+    play(&mut swarm, "wait 60; holds n1 data; node n3 ready; holds n3 data");
+    assert_eq!((place(&swarm, "db.1"), problem_kinds(&swarm)), ("n1".into(), "ambiguous".into()));
+}
+
+#[test]
 fn the_grant_names_a_recorded_volume() {
     let swarm = after("loses n3");
     let items = crate::assignments(&swarm.view(), id(&swarm, "n3"));
