@@ -40,10 +40,12 @@ pub fn before_crash(callback: fn(u8)) -> io::Result<()> {
     near.set_read_timeout(Some(CALLBACK_TIME_MAX))?;
     std::thread::Builder::new().name("crash".to_owned()).spawn(move || {
         let mut signal = [0];
-        if far.read_exact(&mut signal).is_ok() {
+        if far.write_all(&signal).and_then(|()| far.read_exact(&mut signal)).is_ok() {
             callback(signal[0]);
         }
     })?;
+    // A thread that is still starting could take a signal from `kill`, and would wait for itself.
+    (&near).read_exact(&mut [0])?;
     let handler: extern "C" fn(c_int, *mut libc::siginfo_t, *mut c_void) = on_crash;
     // SAFETY: all zeros are a valid `sigaction`, and the handler has the signature of `SA_SIGINFO`.
     WATCH.get_or_init(|| unsafe {
