@@ -21,7 +21,7 @@ pub(crate) fn run(names: &[&str]) -> Result<()> {
             install::programs(&[("buildah", "buildah"), ("busybox", "busybox-static")])?;
         }
         if *name == TLS {
-            let arguments = ["--lib", "--", "--ignored", "tls::tests::originals::"];
+            let arguments = ["--lib", "--", "--ignored", "host::tls::tests::"];
             command::run(test::workspace_cargo("test").args(arguments))?;
         } else {
             command::run(&mut release::ignored_tests("process", &format!("originals::{name}::"))?)?;

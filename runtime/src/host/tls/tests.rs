@@ -1,4 +1,5 @@
 mod chains;
+mod generated;
 mod originals;
 
 use std::io::{Read, Write};

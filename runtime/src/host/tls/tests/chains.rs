@@ -65,17 +65,21 @@ pub(super) fn table() -> String {
 
 pub(super) fn cases(table: &str) -> Vec<Case<'_>> {
     let lines = table.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let cases = Vec::from_iter(lines.map(|line| {
+    let cases = Vec::from_iter(lines.map(Case::parse));
+    assert!(cases.len() > 100);
+    cases
+}
+
+impl<'a> Case<'a> {
+    pub(super) fn parse(line: &'a str) -> Self {
         let (chain, rest) = line.split_once(" => ").unwrap();
         let (outcome, difference) =
             rest.split_once(" | ").map_or((rest, None), |it| (it.0, Some(it.1)));
         let certificates = chain.split(" > ").map(|words| {
             words.split(' ').map(|word| word.split_once('=').unwrap_or((word, ""))).collect()
         });
-        Case { line, certificates: certificates.collect(), outcome, difference }
-    }));
-    assert!(cases.len() > 100);
-    cases
+        Self { line, certificates: certificates.collect(), outcome, difference }
+    }
 }
 
 impl Files {

@@ -19,16 +19,7 @@ async fn tls_differs_from_openssl_and_libpq_only_as_the_manual_says() {
     let (files, table, mut problems) = (Files::new(), table(), Vec::new());
     for case in cases(&table) {
         let server = files.serve(&case);
-        let mut differences = Vec::new();
-        for (flag, skep) in [
-            ("-tls1_2", server.session(Version::Tls12, NameCheck::CommonName).await),
-            ("-tls1_3", server.session(Version::Tls13, NameCheck::CommonName).await),
-            ("-partial_chain", server.connection().await),
-        ] {
-            if skep.is_ok() != openssl_accepts(&files, &server, flag) {
-                differences.push(format!("s_client {flag} differs from {skep:?}"));
-            }
-        }
+        let mut differences = differences_from_openssl(&files, &server).await;
         let chain = server.session(Version::Tls13, NameCheck::Off).await;
         let skep = chain.is_ok() && server.has_name_for_libpq();
         if skep != libpq_accepts(&files, &server) {
@@ -45,6 +36,20 @@ async fn tls_differs_from_openssl_and_libpq_only_as_the_manual_says() {
         problems.push(format!("{}\n  {problem}", case.line));
     }
     assert!(problems.is_empty(), "{}", problems.join("\n"));
+}
+
+pub(super) async fn differences_from_openssl(files: &Files, server: &Server) -> Vec<String> {
+    let mut differences = Vec::new();
+    for (flag, skep) in [
+        ("-tls1_2", server.session(Version::Tls12, NameCheck::CommonName).await),
+        ("-tls1_3", server.session(Version::Tls13, NameCheck::CommonName).await),
+        ("-partial_chain", server.connection().await),
+    ] {
+        if skep.is_ok() != openssl_accepts(files, server, flag) {
+            differences.push(format!("s_client {flag} differs from {skep:?}"));
+        }
+    }
+    differences
 }
 
 fn openssl_accepts(files: &Files, server: &Server, flag: &str) -> bool {
