@@ -16,9 +16,6 @@ use crate::error::{CliError, CliResult};
 use crate::out;
 use crate::user_file::read_text;
 
-/// The most ports per flag: the longest possible range.
-const RANGE_MAX: u16 = u16::MAX;
-
 /// Reads `[[address:]published:]target[/protocol]`, ranges too, or
 /// `published=,target=,protocol=,mode=,host_ip=`.
 pub(crate) fn ports(text: &str) -> CliResult<Vec<PortConfig>> {
@@ -26,52 +23,25 @@ pub(crate) fn ports(text: &str) -> CliResult<Vec<PortConfig>> {
 }
 
 fn short_ports(text: &str) -> CliResult<Vec<PortConfig>> {
-    let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-    let protocol = protocol_of(protocol)?;
-    let mut parts = ports.rsplitn(3, ':');
-    let target = range(parts.next().unwrap_or_default(), text)?;
-    let published = match parts.next() {
-        None | Some("") => None,
-        Some(published) => Some(range(published, text)?),
+    let refuse = |reason: &str| {
+        // Docker's client writes these texts in lower case.
+        let reason = reason.replacen("Invalid", "invalid", 1);
+        CliError::new(format!("{reason} (in `{text}`)")).hint(
+            "write [[ADDRESS:]PUBLISHED:]TARGET[/udp], with ports from 1 to 65535: -p 8080:80",
+        )
     };
-    let mut template = PortConfig { protocol, ..PortConfig::default() };
-    if let Some(ip) = parts.next().filter(|ip| !ip.is_empty()) {
-        template.set_host_ip(host_ip(ip)?);
+    let ports = skep_compose::short_ports(text).map_err(|error| refuse(&error.message))?;
+    match ports.iter().any(|port| port.target == 0) {
+        true => Err(refuse("invalid containerPort: 0")),
+        false => Ok(ports),
     }
-    if published.is_some_and(|(first, last)| last - first != target.1 - target.0) {
-        return Err(CliError::new(format!(
-            "invalid ranges specified for container and host Ports: {text}"
-        ))
-        .hint("both ranges must have the same number of ports"));
-    }
-    Ok((0..=target.1 - target.0)
-        .map(|at| PortConfig {
-            target: target.0 + at,
-            published: published.map_or(0, |(first, _)| first + at),
-            ..template.clone()
-        })
-        .collect())
 }
 
 fn host_ip(text: &str) -> CliResult<IpAddr> {
     text.trim_start_matches('[').trim_end_matches(']').parse().map_err(|_| {
         CliError::new(format!("invalid IP address: {text}"))
-            .hint("write -p 127.0.0.1:8080:80 or -p [::1]:8080:80")
+            .hint("`host_ip` is an address such as 127.0.0.1 or ::1")
     })
-}
-
-fn range(text: &str, whole: &str) -> CliResult<(u16, u16)> {
-    let port = |text: &str| match text.parse::<u16>() {
-        Ok(port @ 1..=RANGE_MAX) => Ok(port),
-        _ => Err(CliError::new(format!("invalid containerPort: {text} (in `{whole}`)"))
-            .hint("a port is a number from 1 to 65535: -p 8080:80")),
-    };
-    let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let (first, last) = (port(first)?, port(last)?);
-    if first > last {
-        return Err(CliError::new(format!("invalid range format for port: {text}")));
-    }
-    Ok((first, last))
 }
 
 fn long_port(text: &str) -> CliResult<PortConfig> {
@@ -419,6 +389,8 @@ mod tests {
         assert_eq!(one("8080:80"), Some((8080, 80, PublishMode::Ingress, 1)));
         assert_eq!(one("80"), Some((0, 80, PublishMode::Ingress, 1)));
         assert_eq!(one("8000-8002:80-82/udp"), Some((8000, 80, PublishMode::Ingress, 3)));
+        assert_eq!(one("8000-8005:80"), Some((8000, 80, PublishMode::Ingress, 6)));
+        assert_eq!(one("9-11"), Some((0, 9, PublishMode::Ingress, 3)));
         assert_eq!(one("published=1,target=2,mode=host"), Some((1, 2, PublishMode::Host, 1)));
         for bad in
             ["", "0", "70000", "1-3:1-2", "80/sctp", "published=1", "target=x", "1.2.3:80:80"]

@@ -58,12 +58,11 @@ mod stack_options;
 mod volume;
 
 pub use advice::advise;
-pub use convert::{Conversion, StackSpec, convert};
+pub use convert::{Conversion, StackSpec, convert, short_ports};
 pub use duration::GoDuration;
 pub use error::{ComposeError, Warning};
 pub use load::{Compat, Dialect, Interpolation, Loaded, Options, ReadFile, SourceFile, load};
 pub use locate::{convert_files, locate_refusal};
-#[doc(hidden)]
 pub use locate::{is_cleared, locate_at, refusal_path};
 pub use model::{
     AccessMode, BlockVolume, Build, CapacityRange, ClusterSpec, Condition, Config, CredentialSpec,

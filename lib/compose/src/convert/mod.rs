@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 use skep_api::{ConfigSpec, NetworkSpec, RestartCondition, SecretSpec, ServiceSpec};
 
+pub use self::ports::short_ports;
 use crate::ComposeError;
 use crate::budget::Budget;
 use crate::load::{Compat, ReadFile};

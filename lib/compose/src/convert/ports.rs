@@ -26,6 +26,17 @@ pub(crate) fn endpoint(service: &Service) -> Result<EndpointSpec, ComposeError> 
     Ok(EndpointSpec { mode, ports })
 }
 
+/// Reads `[[address:]published[-last]:]target[-last][/protocol]`, in the order of the numbers.
+pub fn short_ports(text: &str) -> Result<Vec<PortConfig>, ComposeError> {
+    let short = crate::ports::parse_short(text).map_err(ComposeError::new)?;
+    let mut ports = short.expand().iter().map(port).collect::<Result<Vec<_>, _>>()?;
+    if let Some(address) = short.host_ip {
+        ports.iter_mut().for_each(|port| port.set_host_ip(address));
+    }
+    ports.order_by_key(|port| port.target);
+    Ok(ports)
+}
+
 fn port(port: &Port) -> Result<PortConfig, ComposeError> {
     let number = |name: &str, number: u64| {
         u16::try_from(number).map_err(|_| {
