@@ -9,7 +9,6 @@ use crate::{Error, Result};
 
 /// One entry, `SCHEME://HOST[:PORT]`. Each part can be `*`.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct AllowedHost {
     scheme: String,
     host: Host,

@@ -11,7 +11,6 @@ use crate::{Digest, EventTrigger, MqttBroker, TriggerKind, WorkloadKind};
 
 /// An app. It has HTTP routes, event triggers or both, or else one command.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct App {
     /// The components that a trigger uses. A command app has exactly one, and an app whose routes
     /// all have static responses has none.
@@ -44,7 +43,6 @@ pub struct App {
 
 /// The settings of a static site. Their JSON is the config of its image.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StaticSite {
     /// The file that is served for a page that does not exist, relative to the site's root.
     pub fallback: Option<String>,
@@ -101,7 +99,6 @@ impl App {
 
 /// One component of an app.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AppComponent {
     /// Its name, unique in the app.
     pub id: String,

@@ -20,7 +20,6 @@ pub struct RoutePattern(Vec<Token>);
 
 /// The parts of a path that a pattern's parameters and wildcard matched.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct RouteCaptures<'a> {
     /// The name and value of each parameter.
     pub parameters: Vec<(&'a str, &'a str)>,

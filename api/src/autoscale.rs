@@ -15,7 +15,6 @@ const SCALE_DOWN_DELAY_DEFAULT: Duration = Duration::from_secs(60);
 
 /// A service's autoscaling policy, with defaults and percentages resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Autoscale {
     /// The fewest tasks. Zero means that the service scales to zero.
     pub min: u64,
@@ -31,7 +30,6 @@ pub struct Autoscale {
 
 /// A measure of a service's load, summed over all nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum LoadMetric {
     /// Requests in flight, or open connections of a service that listens on a socket.
     Requests,

@@ -10,7 +10,6 @@ use crate::{Error, Result, Time, excerpt};
 /// or reaches the target.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct BackupPlan {
     /// The backup set that uploads go to. Generations of another set cannot be continued.
     pub set: String,

@@ -11,7 +11,6 @@ use crate::{NodeDescription, capability};
 
 const PREFIX: &str = "bind:";
 
-#[doc(hidden)]
 impl NodeDescription {
     /// Declares all the directories that the node allows, after it has [advertised](Self::advertise).
     pub fn allow_binds(&mut self, directories: impl IntoIterator<Item = impl AsRef<Path>>) {

@@ -7,17 +7,13 @@ use serde::{Deserialize, Serialize};
 use crate::{Error, Result, excerpt};
 
 /// The mount point of the volume.
-#[doc(hidden)]
 pub const BLOBS_DIRECTORY: &str = "/var/lib/blobs";
 /// How the names of the interfaces begin.
-#[doc(hidden)]
 pub const BLOBS_PACKAGE: &str = "wasi:blobstore/";
 
 /// The S3-compatible bucket with a service's blobs.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct BlobBucket {
     /// `s3://BUCKET[/PREFIX]`.
     pub bucket: String,

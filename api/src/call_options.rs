@@ -5,9 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::Record;
 
 /// With `CheckVolumeRemoval` and `RemoveNetwork`: a prune chose the resource, and no user has named it.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Pruning {}
 
 impl Record for Pruning {
@@ -16,9 +14,7 @@ impl Record for Pruning {
 
 /// With a deploy, update or rollback: if that gives anything up, the leader writes nothing. Its
 /// response then has this record too, and the losses as its warnings.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LossesFirst {}
 
 impl Record for LossesFirst {
@@ -26,9 +22,7 @@ impl Record for LossesFirst {
 }
 
 /// With `Export`: the volume may be an earlier copy.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AnyCopy {}
 
 impl Record for AnyCopy {
@@ -37,9 +31,7 @@ impl Record for AnyCopy {
 
 /// With `PutFile`: a message without data ends a complete file. To a server, a cancelled stream
 /// looks like one that has ended.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MarkedEnd {}
 
 impl Record for MarkedEnd {
@@ -47,9 +39,7 @@ impl Record for MarkedEnd {
 }
 
 /// With `Goodbye`: the node leaves the swarm, so no task waits for its restart.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Leaving {}
 
 impl Record for Leaving {
@@ -57,9 +47,7 @@ impl Record for Leaving {
 }
 
 /// With the response to `Explain`: a task waits for a move of its volumes that is under way.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MovingVolumes {}
 
 impl Record for MovingVolumes {

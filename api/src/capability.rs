@@ -13,34 +13,27 @@
 pub const APPS: &str = "apps";
 /// The node declares the directories that tasks may bind, each as `bind:HASH`. It also mounts single
 /// files, and creates the missing directories of `run --volume`.
-#[doc(hidden)]
 pub const BINDS: &str = "binds";
 /// The node keeps a service's blobs in a bucket, and its credentials from the task.
-#[doc(hidden)]
 pub const BLOB_BUCKETS: &str = "blob-buckets";
 /// The node gives tasks children, and runs entry scripts and health checks in the shell.
-#[doc(hidden)]
 pub const CHILDREN: &str = "children";
 /// The node connects a command in the context of a service to its user.
-#[doc(hidden)]
 pub const COMMANDS: &str = "commands";
 /// The node applies a service's [connection settings](crate::ConnectionSettings).
 pub const CONNECTIONS: &str = "connections";
 /// The node reports the CPU load of its tasks.
 pub const CPU_LOAD: &str = "cpu-load";
 /// The node serves the Docker API to tasks while it is a manager.
-#[doc(hidden)]
 pub const DOCKER_API: &str = "docker-api";
 /// The node stops an event handler at its [time limit](crate::GrantExtension::event_timeout).
 pub const EVENT_TIMEOUT: &str = "event-timeout";
 /// The node runs users' commands in its tasks, and forwards their connections, unless it has [`NO_EXEC`].
-#[doc(hidden)]
 pub const EXEC: &str = "exec";
 /// The node reads the [items](crate::Item) that Skep 0.1.0 lacks, and so binds a published port to
 /// its host address.
 pub const EXTENSIONS: &str = "extensions";
 /// The node forwards the ports of a service to its external server.
-#[doc(hidden)]
 pub const EXTERNAL_SERVERS: &str = "external-servers";
 /// The node shortens the grace period of a stopping task once it has no open connection.
 pub const IDLE_STOP: &str = "idle-stop";
@@ -49,29 +42,24 @@ pub const INBOUND_HTTP: &str = "inbound-http";
 /// The node runs images that have an interpreter and an app's sources.
 pub const INTERPRETERS: &str = "interpreters";
 /// The node loads components that only export functions, and calls a function for a user.
-#[doc(hidden)]
 pub const INVOKE: &str = "invoke";
 /// The node gives tasks writable layers, and fills new volumes from their images.
-#[doc(hidden)]
 pub const LAYERS: &str = "layers";
 /// The node forwards calls to the language model endpoint that a service names.
 pub const LLM: &str = "llm";
 /// The node keeps calls to a service with `traffic: local` on the caller's node.
-#[doc(hidden)]
 pub const LOCAL_TRAFFIC: &str = "local-traffic";
 /// The node runs Spin apps with composed HTTP middleware.
 pub const MIDDLEWARE: &str = "middleware";
 /// The node reports its named volumes and its busy tasks.
 pub const NODE_REPORTS: &str = "node-reports";
 /// The node's daemon has turned off [`EXEC`].
-#[doc(hidden)]
 pub const NO_EXEC: &str = "no-exec";
 /// The node keeps the slots with a [grant](crate::SlotGrant) running while it is offline.
 pub const OWNED_SLOTS: &str = "owned-slots";
 /// The node reads assignment items that are sent as compressed deltas.
 pub const PACKED_ITEMS: &str = "packed-items";
 /// The node samples the stacks of a running task.
-#[doc(hidden)]
 pub const PROFILES: &str = "profiles";
 /// The node encrypts its connections to a store with a `rediss://` URL.
 pub const REDIS_TLS: &str = "redis-tls";
@@ -88,20 +76,16 @@ pub const ROUTES: &str = "routes";
 /// The node calls the `run` of WASI 0.3 if a command also exports that of 0.2.
 pub const RUN_0_3_FIRST: &str = "run-0-3-first";
 /// The node starts the runs of scheduled global jobs itself.
-#[doc(hidden)]
 pub const SCHEDULES: &str = "schedules";
 /// The node applies the `_headers` and `_redirects` of a static site.
-#[doc(hidden)]
 pub const SITE_RULES: &str = "site-rules";
 /// The node reads images whose media types were replaced with those of the OCI image specification.
-#[doc(hidden)]
 pub const STANDARD_TYPES: &str = "standard-types";
 /// The node keeps a standby task for a service that is scaled to zero, to wake it without managers.
 pub const STANDBY: &str = "standby";
 /// The node runs Spin apps that have no component.
 pub const STATIC_APPS: &str = "static-apps";
 /// The node applies the option `static_files`.
-#[doc(hidden)]
 pub const STATIC_FILES: &str = "static-files";
 /// The node serves static sites.
 pub const STATIC_SITES: &str = "static-sites";
@@ -114,10 +98,8 @@ pub const TEMPLATES: &str = "templates";
 /// The node confines the tasks of tenants.
 pub const TENANTS: &str = "tenants";
 /// The node observes update windows and update locks.
-#[doc(hidden)]
 pub const UPDATE_GUARDS: &str = "update-guards";
 /// The node serves upstreams to tasks, and adds their keys.
-#[doc(hidden)]
 pub const UPSTREAMS: &str = "upstreams";
 /// The node runs the commands of a Spin app as WAGI handlers.
 pub const WAGI: &str = "wagi";

@@ -13,7 +13,6 @@ use crate::{Error, Record, Result, Time};
 /// Where a certificate came from.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum CertificateSource {
     /// The swarm's local CA.
     #[default]
@@ -48,7 +47,6 @@ impl fmt::Debug for KeyText {
 /// The certificate that nodes serve for a host. Its record's key is the host.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RouteCertificate {
     /// The host as its routes name it, which may be a wildcard.
     pub host: String,
@@ -80,7 +78,6 @@ impl Record for RouteCertificate {
 
 /// The state of a host's certificate, for display.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct CertificateStatus {
     /// `acme`, `secret` or `local`; empty while the host has no certificate.
     pub source: String,
@@ -97,7 +94,6 @@ pub struct CertificateStatus {
 /// How a swarm orders certificates.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct AcmeSettings {
     /// The server's directory URL. ACME is off while it is empty.
     pub directory: String,

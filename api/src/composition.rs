@@ -15,7 +15,6 @@ const LABEL_PREFIX: &str = "io.skep.part.";
 /// What a part does in its composition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[doc(hidden)]
 pub enum PartRole {
     Main,
     Library,
@@ -24,7 +23,6 @@ pub enum PartRole {
 
 /// One component in a composed one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct ComposedPart {
     pub role: PartRole,
     /// As [`ComposedPart::name_of`] returns it.

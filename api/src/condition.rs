@@ -15,7 +15,6 @@ use crate::{Node, Skew};
 
 /// A fault of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum NodeCondition {
     /// The file system of the data directory refuses all writes.
     DiskReadOnly,
@@ -28,7 +27,6 @@ pub enum NodeCondition {
     /// Several daemons use the node's certificate. Only the leader can tell.
     DuplicateIdentity,
     /// The daemon has started without a file that its settings name.
-    #[doc(hidden)]
     FileMissing,
 }
 
@@ -107,12 +105,7 @@ impl Node {
 
 /// The current conditions of this node. Clones share them.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct NodeConditions(Arc<Mutex<State>>);
-
-// A panic cannot leave the counts half updated.
-impl std::panic::UnwindSafe for NodeConditions {}
-impl std::panic::RefUnwindSafe for NodeConditions {}
 
 #[derive(Debug, Default)]
 struct State {
@@ -132,7 +125,6 @@ struct Waiter<'a> {
 /// Keeps a condition raised until it is dropped.
 #[derive(Debug)]
 #[must_use = "the condition clears when this is dropped"]
-#[non_exhaustive]
 pub struct RaisedCondition {
     conditions: NodeConditions,
     condition: NodeCondition,

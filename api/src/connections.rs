@@ -15,7 +15,6 @@ const POOL_SIZE_MAX: usize = 10_000;
 /// How a service's tasks connect to one destination.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ConnectionSettings {
     /// The text of a [`Destination`].
     pub destination: String,

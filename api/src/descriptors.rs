@@ -3,7 +3,6 @@
 /// The shares of `RLIMIT_NOFILE` that tasks and their clients may use. The remaining quarter is
 /// reserved for the API, Raft, the mesh and the node's own files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DescriptorShares {
     /// Listening sockets of published ports.
     pub published_ports: usize,

@@ -28,7 +28,6 @@ const OTHER_NAMES: &str = "apex_ cec console dsp fb full fuse gpiochip gpiomem h
 
 /// A service's request for a serial port or a device on a bus: `SOURCE[:TARGET][:PERMISSIONS]`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Device {
     /// The path under which a node offers the port.
     pub source: String,
@@ -89,7 +88,6 @@ impl Device {
     }
 
     /// `None` for a serial port.
-    #[doc(hidden)]
     pub fn unit(&self) -> Option<Unit> {
         Some(BusDevice::parse(&self.source).ok()??.unit)
     }
@@ -192,7 +190,6 @@ fn is_path(text: &str) -> bool {
 
 /// A port that a node offers: `PATH[,SETTING=VALUE]...`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SerialPort {
     /// The path that services name, and that the node opens.
     pub path: String,
@@ -210,7 +207,6 @@ pub struct SerialPort {
 
 /// The parity of a serial line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Parity {
     /// An even number of ones.
     Even,
@@ -220,7 +216,6 @@ pub enum Parity {
 
 /// The flow control of a serial line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum FlowControl {
     /// The RTS and CTS lines.
     Hardware,

@@ -9,9 +9,7 @@ use crate::{Caller, Digest, Id, Mount, MountKind, Role, ServiceSpec, Task};
 const PROOF_PREFIX: [u8; 16] = *b"task credential:";
 
 /// The option `docker_api`, and the names that managers, nodes and interpreters share for it.
-#[doc(hidden)]
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct DockerApi;
 
 impl DockerApi {

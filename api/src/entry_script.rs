@@ -6,10 +6,8 @@ use crate::variables::SKEP_ENTRY_SCRIPT;
 use crate::{Error, Result};
 
 /// The value of [`SKEP_ENTRY_SCRIPT`], as JSON. Images and specs store it, so give new fields a default.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct EntryScript {
     /// The shell's arguments.
     pub command: Vec<String>,

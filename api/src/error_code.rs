@@ -4,7 +4,6 @@ use crate::{Error, Record, Records};
 
 /// The cause of an [`Error`], for callers that need more than its kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ErrorCode {
     /// The node is not in the store: it was removed, or never joined.
     NodeNotFound,
@@ -21,13 +20,10 @@ pub enum ErrorCode {
     /// Services use the store.
     StoreInUse,
     /// An image that is to be removed has several names.
-    #[doc(hidden)]
     SeveralNames,
     /// A rate limit is reached. The error has a [`RetryAfter`].
-    #[doc(hidden)]
     RateLimited,
     /// The swarm lacks the shell of its tasks.
-    #[doc(hidden)]
     ShellMissing,
 }
 
@@ -66,9 +62,7 @@ impl ErrorCode {
 /// An error with its code and its data, for which [`Error`] has no fields.
 ///
 /// It does not convert to [`Error`], so `?` cannot drop the code on the way to the response.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CodedError {
     /// What a user reads. Its texts may change.
     pub error: Error,
@@ -99,9 +93,7 @@ impl From<Error> for CodedError {
 }
 
 /// When a refused request may succeed.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[non_exhaustive]
 pub struct RetryAfter {
     /// The time to wait.
     pub seconds: u64,

@@ -12,7 +12,6 @@ use crate::{App, Time, TriggerKind};
 
 /// A trigger of an app that is not for HTTP or a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct EventTrigger {
     /// The index of its component in [`App::components`].
     pub component: usize,
@@ -22,7 +21,6 @@ pub struct EventTrigger {
 
 /// The source of a trigger's events.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum EventSource {
     /// A channel of a Redis server.
     Redis {
@@ -44,7 +42,6 @@ pub enum EventSource {
 
 /// The broker of an app's MQTT triggers.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MqttBroker {
     /// The template of its URL.
     pub address: String,
@@ -58,7 +55,6 @@ pub struct MqttBroker {
 
 /// What managers need to know of an image's event triggers. Its JSON is a stored format.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TriggerSummary {
     /// Whether it has an MQTT trigger.
     pub mqtt: bool,
@@ -70,7 +66,6 @@ pub struct TriggerSummary {
 
 /// Identifies a cron trigger across the versions of an app.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CronTrigger {
     /// The name of its component.
     pub component: String,
@@ -80,7 +75,6 @@ pub struct CronTrigger {
 
 /// One run of a cron trigger, which the leader has given to a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CronRun {
     /// The trigger.
     pub trigger: CronTrigger,
@@ -91,9 +85,7 @@ pub struct CronRun {
 }
 
 /// How the latest run of a cron trigger has ended in one task.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CronOutcome {
     /// The run.
     pub run: CronRun,
@@ -103,7 +95,6 @@ pub struct CronOutcome {
 
 impl CronOutcome {
     /// The outcome of `run`.
-    #[doc(hidden)]
     pub const fn new(run: CronRun, has_failed: bool) -> Self {
         Self { run, has_failed }
     }
@@ -114,7 +105,6 @@ impl CronOutcome {
 /// It is also sent to confined processes, whose format cannot skip fields.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct TriggerGrant {
     /// Names the tasks that share messages: the ID of their service.
     pub group: String,

@@ -7,7 +7,6 @@ use crate::{App, Error, Result, excerpt};
 
 /// One entry of the option: `COMPONENT` or `COMPONENT:PATH`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct FileExposure {
     /// The component's ID in the app's manifest.
     pub component: String,

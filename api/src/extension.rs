@@ -13,7 +13,6 @@ use crate::{HealthRequest, Protocol, StoreSpec};
 /// The part of a task's grant that [`Grant`](crate::Grant) has no field for.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct GrantExtension {
     /// The memory that is guaranteed to the task.
     pub reserved_memory_bytes: u64,
@@ -35,11 +34,9 @@ pub struct GrantExtension {
     /// The method, headers and body of the task's HTTP health check.
     pub health_request: Box<HealthRequest>,
     /// The shell's arguments, if the health check runs there instead of the grant's probe.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub health_command: Vec<String>,
     /// The limit of `--limit-pids`, if the service states one.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pids: Option<u64>,
     /// The owners of the task's image and volumes, and the service's earlier images.
@@ -58,15 +55,12 @@ pub struct GrantExtension {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub exposed_files: Vec<crate::FileExposure>,
     /// The server to which the task forwards its ports, instead of running a component.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub external: Option<Box<crate::ExternalServer>>,
     /// The bucket with the task's blobs, if they are not in a volume.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blobs: Option<Box<crate::BlobBucket>>,
     /// The APIs that the node serves to the task.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub upstreams: Vec<crate::UpstreamGrant>,
     /// The endpoint for the task's calls to language models.
@@ -79,39 +73,30 @@ pub struct GrantExtension {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub event_timeout: Option<std::time::Duration>,
     /// The option `stall_timeout`, if the service states it.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stall_timeout: Option<std::time::Duration>,
     /// The option `static_files`.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub static_files: Vec<crate::StaticFiles>,
     /// The option `any_listener`.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub any_listener: bool,
     /// How long the task's lock against updates lasts, if it can take one.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub update_lock: Option<std::time::Duration>,
     /// The option `workers`, if the service states it.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workers: Option<u32>,
     /// The option `layer_mib`, if the service states it. Zero for a read-only service.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub layer_mib: Option<u32>,
     /// The mount points of the volumes that are not filled from the image.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nocopy: Vec<String>,
     /// Whether the editor saved the task's image. Its pages then report their errors in the preview.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_edited: bool,
     /// Whether the task may connect to the Docker API. Managers check its role at each call.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub docker_api: bool,
     /// Whether the task can publish MQTT messages, and has no other replica to share client IDs with.
@@ -139,14 +124,12 @@ pub struct GrantExtension {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slot: Option<Box<crate::SlotGrant>>,
     /// When the node starts the task, if it is a standing task.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<Box<crate::ScheduleGrant>>,
     /// Whether the task is a command that runs only while its user is connected to it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_attached: bool,
     /// The function call that such a task makes instead of running its command.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub invoke: Option<String>,
     /// The task's standard streams, if users can attach to it and leave again.
@@ -186,7 +169,6 @@ impl FileTemplates {
 /// Assignments that concern a node as a whole.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct NodeExtension {
     /// The published ports that listen on one address only.
     pub port_addresses: Vec<PortAddress>,
@@ -202,23 +184,18 @@ pub struct NodeExtension {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub tenant_domain: String,
     /// The services on the node's networks that tasks reach only on their own node.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub local_services: BTreeSet<crate::Id<crate::Service>>,
     /// Whether grants tell a read-only service by [`GrantExtension::layer_mib`]. Those of 0.5.0 do not.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allows_layers: bool,
     /// The pinned image of the shell, which the node fetches when a task first needs it.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shell: Option<String>,
     /// The ID and the subnet of the ingress network, which a worker lists.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ingress_network: Option<(crate::Id<crate::Network>, String)>,
     /// The services whose updates the node may delay. Unlike a grant, this outlasts the order to stop.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub update_guards: BTreeMap<crate::Id<crate::Service>, crate::UpdateGuard>,
     /// The services of the swarm's standalone tasks. A node keeps the files of these alone.

@@ -76,7 +76,6 @@ impl Healthcheck {
     }
 
     /// The shell's arguments, if the test is a command that no [`Probe`] stands for.
-    #[doc(hidden)]
     pub fn shell_command(&self, workload: Option<&Workload>) -> Option<Vec<String>> {
         match self.test.as_slice() {
             [kind, line] if kind == "CMD-SHELL" && !line.is_empty() => {
@@ -122,7 +121,6 @@ impl Healthcheck {
     }
 
     /// Like [`Self::resolve`], with [`Probe::Default`] in place of a [command](Self::shell_command).
-    #[doc(hidden)]
     pub fn resolve_for(&self, workload: Option<&Workload>) -> Result<Option<HealthGrant>> {
         match self.shell_command(workload) {
             Some(_) => Self { test: Vec::new(), ..self.clone() }.resolve(),

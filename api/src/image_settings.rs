@@ -5,9 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::Record;
 
 /// Accompanies the response of `GetImage`, for an interpreted app or a component.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ImageSettings {
     /// The image has the paths and variables of a Dockerfile.
     pub has_dockerfile: bool,

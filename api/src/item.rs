@@ -17,7 +17,6 @@ use crate::{
 
 /// One item of a node's assignments.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Item {
     /// A task to run or to stop.
     Task(Box<Assignment>),
@@ -49,8 +48,6 @@ pub enum Item {
 
 /// Identifies an [`Item`] across its versions. Each variant names the item of the same name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-#[expect(missing_docs, reason = "the variants of `Item` have the documentation")]
 pub enum ItemKey {
     Task(Id<Task>),
     Grant(Id<Task>),
@@ -69,7 +66,6 @@ pub enum ItemKey {
 
 /// A decoded message of the assignments stream.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ItemUpdate {
     /// Whether the message replaces all earlier items.
     pub kind: AssignmentsKind,

@@ -18,7 +18,6 @@ mod autoscale;
 mod backup;
 mod binds;
 mod blobs;
-#[doc(hidden)]
 pub mod bus;
 mod call_options;
 mod caller;
@@ -51,7 +50,6 @@ mod host;
 mod id;
 mod image_settings;
 mod item;
-#[doc(hidden)]
 pub mod levels;
 mod llm;
 mod logging;
@@ -61,7 +59,6 @@ mod object;
 mod option_fields;
 mod options;
 mod ordering;
-#[doc(hidden)]
 pub mod profile;
 mod provenance;
 mod record;
@@ -72,7 +69,6 @@ mod route;
 mod schedule;
 mod secret;
 mod session_timing;
-#[doc(hidden)]
 pub mod shell;
 mod signing_key;
 pub mod site_rules;
@@ -80,7 +76,6 @@ mod slot;
 mod spawn;
 mod spec;
 pub mod spin_abi;
-#[doc(hidden)]
 pub mod standalone;
 mod standard_streams;
 mod static_files;
@@ -100,7 +95,6 @@ mod trusted_proxies;
 mod units;
 mod update_guard;
 mod upstream;
-#[doc(hidden)]
 pub mod variables;
 mod volume_report;
 mod web_ui;
@@ -118,9 +112,7 @@ pub use assignment::{
 pub use authority::{Authority, RootCa, RootRotation};
 pub use autoscale::{Autoscale, LoadMetric};
 pub use backup::BackupPlan;
-#[doc(hidden)]
 pub use blobs::{BLOBS_DIRECTORY, BLOBS_PACKAGE, BlobBucket};
-#[doc(hidden)]
 pub use call_options::{AnyCopy, Leaving, LossesFirst, MarkedEnd, MovingVolumes, Pruning};
 pub use caller::{Caller, Peer, Remote};
 pub use certificate::{
@@ -129,7 +121,6 @@ pub use certificate::{
 };
 pub use codec::{Detail, FrozenLabels, ItemDecoder, Notice, Provisioner, Subject, TaskCause};
 pub use component::{Digest, DigestError, ImageInfo, Need, WorkloadKind};
-#[doc(hidden)]
 pub use composition::{ComposedPart, PartRole};
 pub use condition::{NodeCondition, NodeConditions, RaisedCondition};
 pub use connections::ConnectionSettings;
@@ -137,14 +128,12 @@ pub use demand::{Demand, ScaleToZero};
 pub use depends::{Dependency, DependencyCondition};
 pub use descriptors::DescriptorShares;
 pub use device::{Device, FlowControl, Parity, SerialPort};
-#[doc(hidden)]
 pub use docker_api::DockerApi;
 pub use duration::{
     ParseDurationError, format_duration, human_duration, parse_duration, parse_long_duration,
 };
 pub use durations::{DURATION_BOUNDS_US, DurationCounts, Durations};
 pub use egress::Destination;
-#[doc(hidden)]
 pub use entry_script::EntryScript;
 pub use error::{Error, ErrorKind, Result};
 pub use error_code::{CodedError, ErrorCode, RetryAfter};
@@ -154,7 +143,6 @@ pub use event_trigger::{
 };
 pub use exposure::FileExposure;
 pub use extension::{FileTemplates, GrantExtension, NodeExtension, PortAddress, StartConditions};
-#[doc(hidden)]
 pub use external::{ExternalServer, KnownServer, ServerAddress, ServerProtocol};
 pub use filter::has_labels;
 pub use grant::{
@@ -165,12 +153,10 @@ pub use host::{
     EXTRA_HOSTS_LABEL, HOST_GATEWAY, HOST_GATEWAY_NAME, is_loopback_host, parse_extra_hosts,
 };
 pub use id::{Id, IdGen, IdParseError};
-#[doc(hidden)]
 pub use image_settings::ImageSettings;
 pub use item::{Item, ItemKey, ItemUpdate};
 pub use llm::LlmEndpoint;
 pub use logging::{LogFiles, LogGrant};
-#[doc(hidden)]
 pub use node_runs::{NodeRuns, RunTotals, ScheduleGrant};
 pub use object::{
     Availability, Cluster, ClusterSpec, Compat, Config, ConfigSpec, DefaultEgress, Endpoint,
@@ -179,7 +165,6 @@ pub use object::{
     UpdateState, UpdateStatus, VirtualIp, Workload,
 };
 pub use options::{OptionChange, PlacementStrategy, ServiceOption, ServiceOptions};
-#[doc(hidden)]
 pub use ordering::{CollectMap, OrderBy, map_of};
 pub use provenance::{Provenance, RevisionOrigin, RevisionSetbacks, Rollback, Save};
 pub use record::{Record, Records};
@@ -201,7 +186,6 @@ pub use spec::{
     Resources, RestartCondition, RestartPolicy, SecretRef, ServiceSpec, TaskSpec, UpdateConfig,
     UpdateFailureAction, UpdateOrder,
 };
-#[doc(hidden)]
 pub use standard_streams::StandardStreams;
 pub use static_files::StaticFiles;
 pub use storage::{StorageGrant, TenantStorage, Tombstone, Tombstones};
@@ -218,14 +202,12 @@ pub use task::{ExitInfo, Origin, Slot, Task, TaskAddress, TaskState, TaskStatus}
 pub use tenant::{Quota, Quotas, Tenant, TenantDefaults, TenantGrant, TenantPolicy};
 pub use text::{decode_text, edit_distance, excerpt};
 pub use time::{Skew, Time};
-#[doc(hidden)]
 pub use timetable::{Timetable, zoned_time};
 pub use token_bucket::{RefillRate, TokenBucket};
 pub use trigger::TriggerKind;
 pub use trusted_proxies::TrustedProxies;
 pub use units::{Bytes, NanoCpus, ParseUnitError};
 pub use update_guard::{ReadinessReport, UpdateGuard, UpdateReadiness, UpdateWindow};
-#[doc(hidden)]
 pub use upstream::{RequestBudget, Upstream, UpstreamGrant};
 pub use volume_report::{ReportedVolume, VolumeReport};
 pub use web_ui::WebUiSettings;
@@ -237,7 +219,6 @@ pub const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
 /// The volume label that sets a size limit: `skep.size: 1GB`.
 pub const VOLUME_SIZE_LABEL: &str = "skep.size";
 /// The label of a mount whose volume is not filled from the image. The volume does not get it.
-#[doc(hidden)]
 pub const VOLUME_NOCOPY_LABEL: &str = "skep.nocopy";
 /// The label of a config or secret whose content is a template. Its only value is `golang`.
 pub const TEMPLATE_DRIVER_LABEL: &str = "skep.template_driver";

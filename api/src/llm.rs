@@ -10,7 +10,6 @@ use crate::{Error, Result, excerpt};
 /// The endpoint that serves a service's inference and embedding calls.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct LlmEndpoint {
     /// The URL to which `/chat/completions` and `/embeddings` are appended.
     pub url: String,

@@ -12,20 +12,16 @@ use crate::{Record, RunState, Schedule, ScheduleStatus, Task, Time};
 
 impl Task {
     /// The job iteration of a standing task, which takes part in none of the managers' runs.
-    #[doc(hidden)]
     pub const STANDING: u64 = u64::MAX;
 
     /// Whether its node starts it for each run of a schedule. Its `start_after` is then a date.
-    #[doc(hidden)]
     pub fn is_standing(&self) -> bool {
         self.job_iteration == Self::STANDING
     }
 }
 
 /// When a node starts a standing task.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ScheduleGrant {
     /// The schedule in the task's spec.
     pub schedule: Schedule,
@@ -46,10 +42,8 @@ impl ScheduleGrant {
 
 /// The runs of one job on one node. The node's disk has the original, and managers store a copy
 /// under `SERVICE/NODE`.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct NodeRuns {
     /// The recent runs and the next one, by the node's clock.
     pub status: ScheduleStatus,
@@ -73,9 +67,7 @@ impl Record for NodeRuns {
 }
 
 /// Numbers of runs, by the name of their state.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RunTotals(BTreeMap<String, u64>);
 
 impl RunTotals {

@@ -370,7 +370,6 @@ impl Service {
     }
 
     /// The state of its last update or rollback.
-    #[doc(hidden)]
     pub fn update_state(&self) -> Option<UpdateState> {
         self.update_status.as_ref().map(|status| status.state)
     }
@@ -491,7 +490,6 @@ impl UpdateState {
     }
 
     /// Whether an update or a rollback has completed.
-    #[doc(hidden)]
     pub const fn is_over(self) -> bool {
         matches!(self, Self::Completed | Self::RollbackCompleted)
     }

@@ -5,10 +5,8 @@ use serde::{Deserialize, Serialize};
 use crate::{Digest, Error, Record, Result};
 
 /// The client's description of a deploy, which is sent beside its request.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Provenance {
     /// The project's commit, followed by `-dirty` if it had other changes; empty if it has none.
     pub commit: String,
@@ -20,10 +18,8 @@ pub struct Provenance {
 }
 
 /// What made a revision, other than a deploy or an update.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum RevisionOrigin {
     /// An invitation deployed it.
     Starter,
@@ -34,7 +30,6 @@ pub enum RevisionOrigin {
 }
 
 /// A user's rollback of a stack.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollback {
     /// The ID of the revision to which it went.
@@ -44,7 +39,6 @@ pub struct Rollback {
 }
 
 /// The image of a save, and its charge against a disk quota.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Save {
     /// The name of the service.
@@ -58,10 +52,8 @@ pub struct Save {
 }
 
 /// Sent beside a list of revisions: those that a rollback skips, by position from 1.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RevisionSetbacks {
     /// They did not work.
     pub failed: Vec<u32>,

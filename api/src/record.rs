@@ -17,7 +17,6 @@ pub trait Record: Serialize + DeserializeOwned {
 }
 
 /// At most one record of each kind. Kinds and fields of a later release are kept as they are.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Records(BTreeMap<String, serde_json::Value>);
 

@@ -21,7 +21,6 @@ const FAILED_REQUESTS_DEFAULT: f64 = 5.0;
 
 /// One stage of a roll-out, with its defaults resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RolloutStage {
     /// Selects the stage's nodes. A stage has either this or a size.
     pub constraint: Option<String>,
@@ -39,7 +38,6 @@ pub struct RolloutStage {
 
 /// A number or a percentage of nodes or replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Portion {
     /// In hundredths of a percent if it is a share.
     amount: u64,
@@ -48,7 +46,6 @@ pub struct Portion {
 
 /// How a task's requests and events have ended. Health checks are not included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RequestOutcomes {
     /// All of them.
     pub total: u64,

@@ -27,7 +27,6 @@ use crate::Result;
 /// One entry of `x-skep.routes`, or one host of its `redirect_from`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RouteSpec {
     /// A DNS name in lower case. A leading `*.` stands for exactly one label.
     pub host: String,

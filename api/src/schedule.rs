@@ -12,7 +12,6 @@ const CRON_BYTES_MAX: usize = 512;
 
 /// When a job runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Schedule {
     /// Five fields, six with leading seconds, or a name such as `@daily`.
     pub cron: String,
@@ -27,7 +26,6 @@ pub struct Schedule {
 /// What happens when a run is due while the previous one is active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Overlap {
     /// The new run is skipped.
     #[default]
@@ -41,7 +39,6 @@ pub enum Overlap {
 /// The recent runs of a scheduled job and its next one, stored under the service's id.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ScheduleStatus {
     /// The expression that `next` was computed from.
     pub cron: String,
@@ -59,14 +56,12 @@ pub struct ScheduleStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub followed: Vec<(Time, Time)>,
     /// The spec version of the latest forced run, if standing tasks take part in it.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub forced_version: Option<u64>,
 }
 
 /// One run of a scheduled job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ScheduledRun {
     /// When it was due, or requested.
     pub due: Time,
@@ -81,7 +76,6 @@ pub struct ScheduledRun {
 /// The outcome of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum RunState {
     /// It has tasks left to complete.
     Running,
@@ -101,7 +95,6 @@ impl Schedule {
     /// The service label that holds the schedule.
     pub const LABEL: &'static str = "skep.schedule";
     /// How late a run may start before it counts as missed: longer than an election or a restart.
-    #[doc(hidden)]
     pub const LATE_MAX: Duration = Duration::from_secs(60);
 
     /// Parses `0 3 * * *`, `CRON_TZ=Europe/Berlin 0 3 * * *` or a JSON mapping.

@@ -26,7 +26,6 @@ const RESPONSE_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
 /// The timeouts for one heartbeat period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct SessionTiming {
     /// The heartbeat period.
     pub period: Duration,

@@ -11,7 +11,6 @@ pub const FILE: &str = concat!("shell-", env!("CARGO_PKG_VERSION"), ".wasm");
 
 /// Sent with [`missing`] to a caller that may load the image.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[non_exhaustive]
 pub struct WantedShell {
     /// The name that the leader needs.
     pub image: String,

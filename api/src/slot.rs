@@ -9,7 +9,6 @@ use crate::{TaskState, TaskStatus};
 /// A task's part in a slot that its node keeps running while no manager is reachable.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct SlotGrant {
     /// The slot's [number](crate::Slot::number).
     pub number: u64,
@@ -28,7 +27,6 @@ pub struct SlotGrant {
 
 /// A node's finding on a task that it [monitors](SlotGrant::monitor).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Verdict {
     /// It has not run for the monitoring period.
     Unconfirmed,
@@ -39,9 +37,7 @@ pub enum Verdict {
 }
 
 /// Sent beside the response to a heartbeat while managers can store nothing, and so replace no task.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct WritesRefused {}
 
 impl crate::Record for WritesRefused {

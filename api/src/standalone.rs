@@ -17,7 +17,6 @@ pub const KEEP: &str = "keep";
 pub const REMOVE: &str = "remove";
 /// The task label with the targets of the binds from `--volume`, separated by colons. A node creates
 /// their sources if they are missing.
-#[doc(hidden)]
 pub const CREATED_BINDS: &str = "skep.created_binds";
 /// The warning for [`REMOVE`].
 pub const REMOVE_WARNING: &str = "--rm removes the task when you stop it, but not when it exits";
@@ -100,7 +99,6 @@ pub fn set_restart(spec: &mut ServiceSpec, text: &str) -> Result<()> {
 }
 
 /// Adds a [`mount`] of `--volume`.
-#[doc(hidden)]
 pub fn add_mount(spec: &mut ServiceSpec, mount: Mount) {
     let component = &mut spec.task.component;
     if matches!(mount.kind, MountKind::Bind { .. }) {
@@ -111,7 +109,6 @@ pub fn add_mount(spec: &mut ServiceSpec, mount: Mount) {
 }
 
 /// Whether a task with these labels has the source of its bind at `target` created.
-#[doc(hidden)]
 pub fn creates_bind(labels: &std::collections::BTreeMap<String, String>, target: &str) -> bool {
     let mut targets = labels.get(CREATED_BINDS).into_iter().flat_map(|it| it.split(':'));
     targets.any(|it| std::path::Path::new(it) == std::path::Path::new(target))

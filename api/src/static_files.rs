@@ -8,9 +8,7 @@ use crate::{Error, OrderBy, Result, excerpt};
 const ENTRIES_MAX: usize = 32;
 
 /// One entry of the option: `PREFIX=DIRECTORY`.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StaticFiles {
     /// The start of a request's path, without a final slash.
     pub prefix: String,

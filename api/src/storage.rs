@@ -7,7 +7,6 @@ use crate::{Id, Quota, Record, StoreRecord, Tenant};
 /// How a node stores the image and the volumes of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct StorageGrant {
     /// The stack that owns the volumes which the task creates.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -28,14 +27,12 @@ pub struct StorageGrant {
     pub shared_interpreters: Vec<String>,
     /// Whether the task is a visitor's, or a tenant's save in the editor. A shared interpreter then
     /// starts on baseline code rather than wait.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_for_editor: bool,
     /// For the restore of a volume: whether its present files are deleted first.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub replaces_files: bool,
     /// For that restore: whether those files must be backed up before.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub saves_files: bool,
     /// Whether a stack-scoped credential chose the task's volumes, so that none may belong to a stack
@@ -73,7 +70,6 @@ const KEPT_PER_MOUNTED_VOLUME: u64 = 10;
 /// A tenant as the owner of data on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct TenantStorage {
     /// The tenant's id. A later tenant of the same name has another.
     pub id: String,
@@ -108,7 +104,6 @@ pub struct Tombstones(pub Vec<Tombstone>);
 /// Tells nodes to delete the data of a removed tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Tombstone {
     /// The tenant's id.
     pub tenant: String,

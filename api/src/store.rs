@@ -18,7 +18,6 @@ const LABEL_BYTES_MAX: usize = 63;
 /// A store's entry in the option `stores`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct StoreSpec {
     /// The size limit of the key-value data, and separately of the SQLite database.
     pub size_bytes: Option<u64>,
@@ -35,7 +34,6 @@ pub struct StoreSpec {
 /// Which tasks share a store's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum StoreScope {
     /// All tasks of the store's owner.
     #[default]
@@ -47,7 +45,6 @@ pub enum StoreScope {
 /// A Redis or Valkey server.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RedisServer {
     /// Its host name or IP address.
     pub host: String,
@@ -239,7 +236,6 @@ impl StoreHome {
 /// What one node knows about stores.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct StoreTable {
     /// The stores of the services with a task on the node, by label.
     pub locations: BTreeMap<Id<Service>, BTreeMap<String, StoreLocation>>,
@@ -268,7 +264,6 @@ pub struct StoreTable {
 
 /// Which store a directory holds.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StoreIdentity {
     /// `OWNER/LABEL`, followed by `@` and the node's ID for a per-node store.
     pub name: String,
@@ -297,7 +292,6 @@ impl StoreIdentity {
 /// What a node needs in order to create and serve a per-node store without a manager.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct NodeStoreGrant {
     /// The store.
     pub identity: StoreIdentity,

@@ -12,7 +12,6 @@ use crate::{Id, Node, Record, StoreTable};
 
 /// The state of the group, as far as managers know it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StoreGroup {
     /// Changes when the group is created or recovered, which excludes the earlier members.
     pub id: Id<StoreGroup>,
@@ -34,7 +33,6 @@ pub struct StoreGroup {
 
 /// The node that starts a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StoreGroupFounder {
     /// The node.
     pub node: Id<Node>,
@@ -47,7 +45,6 @@ pub struct StoreGroupFounder {
 
 /// What the group's leader knows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StoreGroupLeader {
     /// The node.
     pub node: Id<Node>,
@@ -74,7 +71,6 @@ pub struct StoreGroupLeader {
 /// A node's report about a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum StoreGroupReport {
     /// The founder has this Raft ID.
     Founder(u64),
@@ -89,7 +85,6 @@ pub enum StoreGroupReport {
 
 /// One node's view of the group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StoreGroupTable {
     /// The group. A node that only uses its stores gets the ID and the members.
     pub group: StoreGroup,

@@ -15,7 +15,6 @@ const REVISIONS_DEFAULT: usize = 5;
 /// Skep's own settings of a swarm.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct SwarmSettings {
     /// Whether to refuse a component with an import that Skep does not provide, instead of warning.
     pub strict_imports: bool,
@@ -45,7 +44,6 @@ pub struct SwarmSettings {
     #[serde(skip_serializing_if = "crate::WebUiSettings::is_empty")]
     pub web_ui: crate::WebUiSettings,
     /// See [`Self::revisions_kept`]. Needs feature level 8.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision_history_limit: Option<usize>,
     /// Whether `volume_affinity` is `required` or `preferred` for the services that state none, if an
@@ -89,7 +87,6 @@ impl SwarmSettings {
     pub const DOCKER_PREFIX: &'static str = "docker.";
 
     /// How many revisions each stack keeps, with the current one.
-    #[doc(hidden)]
     pub fn revisions_kept(&self) -> usize {
         self.revision_history_limit.unwrap_or(REVISIONS_DEFAULT)
     }

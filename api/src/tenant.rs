@@ -19,7 +19,6 @@ use crate::{Destination, Record, Time};
 /// A tenant, stored under its name.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Tenant {
     /// A random ID. A tenant that is created again under the same name gets a new one.
     pub id: String,
@@ -57,7 +56,6 @@ impl Record for Tenant {
 /// What a tenant may do. The default allows the least.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct TenantPolicy {
     /// The inclusive ranges of ports that it may publish.
     pub ports: Vec<(u16, u16)>,
@@ -105,7 +103,6 @@ impl Record for TenantDefaults {
 /// What a node knows about a tenant. Each limit applies per node, and zero means unlimited.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct TenantGrant {
     /// See [`Tenant::id`].
     pub id: String,

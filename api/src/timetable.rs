@@ -23,9 +23,7 @@ const FIELDS: [(&str, u64, u64); 6] = [
 ];
 
 /// The times at which a schedule is due.
-#[doc(hidden)]
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Timetable {
     cron: Cron,
     zone: TimeZone,
@@ -96,7 +94,6 @@ fn out_of_range(cron: &str) -> Option<String> {
 }
 
 /// `time` in RFC 3339 with whole seconds and the offset of `timezone`.
-#[doc(hidden)]
 pub fn zoned_time(time: Time, timezone: &str) -> String {
     let time = local(time, zone(timezone).unwrap_or(TimeZone::UTC));
     time.strftime("%Y-%m-%dT%H:%M:%S%:z").to_string().replace("+00:00", "Z")

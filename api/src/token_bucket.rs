@@ -8,7 +8,6 @@ const PARTS_PER_TOKEN: u64 = 1_000_000_000;
 
 /// How fast tokens return to a [`TokenBucket`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RefillRate {
     tokens: u64,
     period: Duration,
@@ -45,7 +44,6 @@ impl RefillRate {
 /// It counts the tokens in use. The rate and the capacity are arguments, so a changed quota applies
 /// at once. `I` is the caller's type of instant.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct TokenBucket<I> {
     used_parts: u64,
     /// When `used_parts` was exact.

@@ -14,7 +14,6 @@ const RELEASE_CANDIDATE: &str = "0-rc-2026-03-15";
 
 /// A way of invoking a component, in order of precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum TriggerKind {
     /// Calls it for each HTTP request.
     Http,
@@ -90,7 +89,6 @@ impl TriggerKind {
     }
 
     /// Whether a component has exports, and none is any version of a trigger's interface.
-    #[doc(hidden)]
     pub fn is_library(exports: &[String]) -> bool {
         let is_entry = |export: &String| {
             let mut known = Self::ALL.iter().flat_map(|trigger| trigger.interfaces());

@@ -13,10 +13,8 @@ const DAY_MINUTES: i64 = 24 * 60;
 const WINDOWS_MAX: usize = 28;
 
 /// A node's right to delay the replacement of one service's task.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct UpdateGuard {
     /// When the node may switch; empty for any time.
     pub windows: Vec<UpdateWindow>,
@@ -39,10 +37,8 @@ impl UpdateGuard {
 }
 
 /// Whether a node would switch now.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum UpdateReadiness {
     /// It is fetching or compiling the image.
     Downloading,
@@ -65,13 +61,10 @@ impl UpdateReadiness {
 }
 
 /// A node's readiness for the [offered](UpdateGuard::offered) version of each service.
-#[doc(hidden)]
 pub type ReadinessReport = BTreeMap<Id<Service>, (Option<u64>, UpdateReadiness)>;
 
 /// A weekly period of local time, such as `Mon-Fri 22:00-04:00`. It begins on one of its days.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct UpdateWindow {
     /// The first and the last day. Monday is 0.
     days: (u8, u8),

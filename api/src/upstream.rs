@@ -21,10 +21,8 @@ const RESERVED_HEADERS: [&str; 6] =
     ["accept-encoding", "connection", "content-length", "host", "transfer-encoding", "upgrade"];
 
 /// One entry of the option `upstreams`, or of an invitation.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Upstream {
     /// The host name in the task.
     pub name: String,
@@ -41,19 +39,15 @@ pub struct Upstream {
 }
 
 /// How many requests the visitors of an invitation may send to an upstream.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RequestBudget {
     pub each: u64,
     pub total: u64,
 }
 
 /// An upstream of one task.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct UpstreamGrant {
     pub upstream: Upstream,
     /// The current version of its secret, if it has one.
@@ -218,7 +212,6 @@ impl Upstream {
 
 impl ServerAddress {
     /// A server to which no port of a service leads.
-    #[doc(hidden)]
     pub fn at(host: &str, port: u16) -> Self {
         Self { ports: Vec::new(), host: host.trim_matches(['[', ']']).to_owned(), port }
     }

@@ -7,7 +7,6 @@ use crate::{Error, Result, RouteTls, excerpt};
 /// Where every node serves the web UI on its HTTPS port. Needs feature level 6.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct WebUiSettings {
     /// The host name, in lower case; empty for none.
     pub host: String,

@@ -38,35 +38,6 @@ const NO_DERIVED_DEBUG: [&str; 27] = [
     "skep.v1.WebhookSecret",
 ];
 
-/// The messages and enums of Skep 0.4.0, which programs may build field by field. It never changes.
-const RELEASED: &str = include_str!("released.txt");
-
-/// The unary calls that were added to a released service. Their server methods have a default,
-/// so that implementations of the released trait still compile.
-const ADDED_CALLS: [&str; 21] = [
-    "acknowledge_problem",
-    "close_invitation",
-    "confirm_rollback",
-    "list_acknowledged_problems",
-    "list_dependents",
-    "list_earlier_copies",
-    "list_failing_services",
-    "list_foreign_volumes",
-    "list_lent_upstreams",
-    "list_local_copies",
-    "list_own_copies",
-    "list_volume_dependents",
-    "list_written_files",
-    "pin_node_to",
-    "renew_invitation",
-    "report_faults",
-    "report_readiness",
-    "report_written_files",
-    "unacknowledge_problem",
-    "update_invitation",
-    "update_now",
-];
-
 #[expect(clippy::disallowed_methods, reason = "a build script writes generated code")]
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=proto");
@@ -82,40 +53,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     let pool = DescriptorPool::from_file_descriptor_set(descriptors.clone())?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("schema.rs"), schema(&pool)?)?;
-    let mut builder = tonic_prost_build::configure().btree_map(".").skip_debug(NO_DERIVED_DEBUG);
-    for name in later_types(&pool) {
-        builder = builder.type_attribute(format!(".{name}"), "#[non_exhaustive]");
-    }
+    let builder = tonic_prost_build::configure().btree_map(".").skip_debug(NO_DERIVED_DEBUG);
     builder.compile_fds(descriptors)?;
     let generated = out.join("skep.v1.rs");
     let code = box_unary_calls(&std::fs::read_to_string(&generated)?);
-    std::fs::write(&generated, ADDED_CALLS.into_iter().try_fold(code, add_default)?)?;
+    std::fs::write(&generated, code)?;
     Ok(())
-}
-
-/// Lets a server trait's `method` answer as a server without the call does. Tonic's own
-/// `generate_default_stubs` would also remove the traits' stream types.
-fn add_default(code: String, method: &str) -> Result<String, String> {
-    // The client's method is `pub`.
-    let start = format!("  async fn {method}(");
-    let [before, after] = Vec::from_iter(code.split(&start))[..] else {
-        return Err(format!("`{method}` must be a method of exactly one service"));
-    };
-    let body = r#" { Err(tonic::Status::unimplemented("")) }"#;
-    Ok([before, &start, &after.replacen(';', body, 1)].concat())
-}
-
-/// The messages and enums that may gain fields and values. An attribute also reaches the types
-/// within a message, so those are left out.
-fn later_types(pool: &DescriptorPool) -> Vec<String> {
-    let is_released = |name: &str| RELEASED.lines().any(|released| released == name);
-    let messages = pool.all_messages().filter(|message| !message.is_map_entry());
-    let messages = messages.map(|it| (it.full_name().to_owned(), it.parent_message()));
-    let enums = pool.all_enums().map(|it| (it.full_name().to_owned(), it.parent_message()));
-    let later = messages.chain(enums).filter(|(name, parent)| {
-        !is_released(name) && parent.as_ref().is_none_or(|it| is_released(it.full_name()))
-    });
-    later.map(|(name, _)| name).collect()
 }
 
 /// Makes the unary calls in tonic's generated `code` use `src/unary.rs`.

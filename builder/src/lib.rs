@@ -12,8 +12,6 @@
 //!
 //! `interpreters/`, beside `src/`, has the sources of the Python and JavaScript interpreters and the shell.
 
-#![doc(hidden)]
-
 mod diagnostics;
 mod facts;
 mod formats;

@@ -46,8 +46,10 @@ pub(crate) async fn flush(
     if online.is_empty() {
         return Ok(gaps);
     }
-    let mut request = pb::SaveDataRequest::default();
-    request.stores = online.iter().map(|store| store.name.clone()).collect();
+    let request = pb::SaveDataRequest {
+        stores: online.iter().map(|store| store.name.clone()).collect(),
+        ..Default::default()
+    };
     let saved = Box::pin(wait(client, request, LAST_TIME_MAX)).await.map_err(|error| {
         CliError::new(format!("cannot upload the last writes: {}", error.message))
     })?;

@@ -84,8 +84,10 @@ async fn update(client: &Client, args: InviteUpdate) -> CliResult<()> {
 
 async fn renew(client: &Client, args: InviteRenew) -> CliResult<()> {
     let token = URL_SAFE_NO_PAD.encode(access::random_bytes::<TOKEN_BYTES>()?);
-    let mut request = pb::RenewInvitationRequest::default();
-    request.proof = Digest::of(token.as_bytes()).0.to_vec();
+    let mut request = pb::RenewInvitationRequest {
+        proof: Digest::of(token.as_bytes()).0.to_vec(),
+        ..Default::default()
+    };
     let update = request.update.insert(pb::UpdateInvitationRequest::default());
     (update.name, update.uses) = (args.name, args.uses);
     update.expires = given("--expires", args.expires)?;

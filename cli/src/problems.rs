@@ -119,10 +119,12 @@ pub(crate) async fn webhook(client: &Client, verb: Webhook) -> CliResult<()> {
 }
 
 async fn create(client: &Client, args: WebhookCreate) -> CliResult<()> {
-    let mut request = pb::CreateWebhookRequest::default();
-    request.delay_ns = args.delay.map(|text| nanos("--delay", &text)).transpose()?;
-    request.interval_ns = args.interval.map(|text| nanos("--interval", &text)).transpose()?;
-    request.tenants = args.tenants;
+    let mut request = pb::CreateWebhookRequest {
+        delay_ns: args.delay.map(|text| nanos("--delay", &text)).transpose()?,
+        interval_ns: args.interval.map(|text| nanos("--interval", &text)).transpose()?,
+        tenants: args.tenants,
+        ..Default::default()
+    };
     request.url.get_or_insert_default().text = read_address(&args.file)?;
     (request.name, request.kind) = (args.name.clone(), args.kind);
     let created = client.problems().create_webhook(request).await.map_err(refused)?;

@@ -17,7 +17,6 @@ impl Backup {
     }
 
     /// The same, with all that the leader needs for a restore.
-    #[doc(hidden)]
     pub fn saved_stacks(&self) -> Vec<pb::BackedUpStack> {
         let names = self.view.services().filter_map(|it| it.spec.labels.get(STACK_LABEL));
         BTreeSet::from_iter(names).into_iter().map(|it| saved(&self.view, it)).collect()
@@ -25,10 +24,12 @@ impl Backup {
 }
 
 fn saved(view: &View, stack: &str) -> pb::BackedUpStack {
-    let mut saved = pb::BackedUpStack::default();
-    saved.deploy = Some(request(view, stack));
-    saved.tenant = view.tenant_of_stack(stack).map(|tenant| tenant.id.clone());
-    saved.runs = serde_json::to_vec(&Runs::of(view, stack)).expect("all map keys are strings");
+    let mut saved = pb::BackedUpStack {
+        deploy: Some(request(view, stack)),
+        tenant: view.tenant_of_stack(stack).map(|tenant| tenant.id.clone()),
+        runs: serde_json::to_vec(&Runs::of(view, stack)).expect("all map keys are strings"),
+        ..Default::default()
+    };
     for service in view.stack_services(stack).filter(|it| saved_spec(view, it) != *it.spec) {
         let name = &service.spec.name;
         saved.warnings.push(format!(

@@ -47,7 +47,6 @@ pub use access::proof_of;
 pub use backup::Backup;
 pub use ca::readmission::readmission_challenge;
 pub use ca::{Ca, JoinToken, locked, parse_unlock_key, role_name, wrong_unlock_key};
-#[doc(hidden)]
 pub use control::volume_moves::earlier_copies;
 pub use control::{CompiledImage, Control, ResolveImage, ResolvedImage};
 pub use crypt::NodeSeal;

@@ -526,7 +526,6 @@ pub fn has_data(dir: &Path) -> bool {
 
 /// Deletes the log of a stopped manager that its group has removed, so that it can join again. The
 /// keys stay, because the node's own key may be encrypted with them.
-#[doc(hidden)]
 pub fn discard_log(dir: &Path) -> Result<()> {
     let file = dir.join(DB_FILE);
     skep_durable::remove_if_exists(&file).map(drop).map_err(|e| io_error(&file, &e))

@@ -11,7 +11,6 @@ const DEPENDENTS_MAX: usize = 100;
 
 impl Manager {
     /// Returns once this manager has applied the Raft entry `index`.
-    #[doc(hidden)]
     pub async fn wait_until_applied(&self, index: u64) {
         let mut published = self.group.reader().watch();
         // The sender lives as long as the group.
@@ -19,7 +18,6 @@ impl Manager {
     }
 
     /// The dependents that `caller` may see. The manager's `node` has looked up the `image`.
-    #[doc(hidden)]
     pub fn dependents(
         &self,
         caller: Caller,

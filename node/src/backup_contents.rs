@@ -18,7 +18,6 @@ pub async fn backed_up_stacks(
 }
 
 /// The same, with all that the leader needs for a restore.
-#[doc(hidden)]
 pub async fn saved_stacks(state: Vec<u8>, key: &str) -> Result<Vec<pb::BackedUpStack>> {
     Ok(Backup::open(Cursor::new(state), key, FEATURE_LEVEL).await?.saved_stacks())
 }

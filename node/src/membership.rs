@@ -40,7 +40,7 @@ impl FullNode {
         let (bound, place) = NodeAddresses::new(
             &init.advertise_addr,
             &init.listen_addr,
-            &self.swarm.machine().options,
+            &self.swarm.machine().config.join,
         )
         .await?;
         // Clear any interrupted init: that swarm was never reported.

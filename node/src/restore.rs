@@ -36,7 +36,7 @@ impl FullNode {
         state.refuse_member()?;
         let machine = self.swarm.machine();
         let (bound, mut place) =
-            NodeAddresses::new(&restore.advertise_addr, &restore.listen_addr, &machine.options)
+            NodeAddresses::new(&restore.advertise_addr, &restore.listen_addr, &machine.config.join)
                 .await?;
         let level = machine.config.feature_level;
         let mut backup = Backup::open(restore.file, &restore.key, level).await?;

@@ -51,7 +51,7 @@ pub(crate) fn attach(
     remotes: &Arc<Remotes>,
 ) -> RunningManager {
     manager.report_disk_faults(machine.conditions.clone());
-    manager.set_dns_hook(machine.options.acme_dns_hook.clone());
+    manager.set_dns_hook(machine.config.acme_dns_hook.clone());
     let router = as_peer(manager.router(), identity.clone());
     remotes.set_own(Some(Box::new(move |stream, caller| {
         Box::pin(port::serve(stream, router.clone(), caller))

@@ -48,25 +48,19 @@ pub use code::compiler::{CompileElsewhere, CompileLimit, Compiled};
 #[cfg(feature = "compiler")]
 pub use code::compiler::{CompileLimits, Compiler, compile_if_asked};
 pub use code::error::PrepareError;
-pub use code::released::let_go_of_code;
 pub use code::target::{compiler_architectures, engine_name};
 pub use confined::{
     ConfinedImage, ConfinedPart, ConfinedRequestPermit, ConfinedSandbox, TenantLoad, TenantRuntime,
     Tenants, run_confined_if_asked,
 };
-#[doc(hidden)]
 pub use host::blobs::backend::{
     BlobChange, BlobInfo, BlobKey, BlobResult, BlobStream, BlobWriter, Blobs, copy_blob,
 };
-#[doc(hidden)]
 pub use host::buses::protocol as bus;
-#[doc(hidden)]
 pub use host::children::{CapturedOutput, Child, ChildRequest, ShellCode};
 pub use host::console::Console;
 pub use host::engine::capacity::ProcessLimits;
-#[doc(hidden)]
 pub use host::files::WritableLayer;
-#[doc(hidden)]
 pub use host::files::blobs::delete_abandoned_blobs;
 pub use host::files::{
     FileTree, ImageFiles, MEMORY_ENTRY_COST, OPEN_FILES_MAX, PATH_MAX, PathStat, Space, TaskFile,
@@ -81,21 +75,17 @@ pub use host::network::datagram::{
     DATAGRAM_COST, DATAGRAM_MAX, Datagram, INBOX_MAX, Inbox, InboxHandle, inbox,
 };
 pub use host::network::listener::{BACKLOG_MAX, Listener, ListenerHandle, listener};
-#[doc(hidden)]
 pub use host::network::pipe::Backlog;
 pub use host::network::pipe::{PIPE_BUFFER_MAX, Pipe, PipeReader, PipeWriter};
 pub use host::network::requests::RequestCounter;
 pub use host::network::{Answerer, Connection, Network, NetworkError, Server};
 pub use host::otel::{Telemetry, TelemetrySignal};
-#[doc(hidden)]
 pub use host::outbound::connector::ServerConnector;
 pub use host::plan::{
     Answered, FileData, Output, OutputStream, Plan, PlanDir, PlanDirSource, PlanExtension,
     PlanFile, StartError, TemplateInputs, Tracer,
 };
-#[doc(hidden)]
 pub use host::snapshot::Snapshot;
-#[doc(hidden)]
 pub use host::sockets::upstream_addresses;
 pub use host::stdio::{LINE_MAX, LineLog};
 pub use host::stores::backend::{
@@ -107,12 +97,10 @@ pub use limits::memory::{INSTANCE_COST, MEMORY_DEFAULT};
 pub use limits::outcome::Outcome;
 pub use limits::rate::{LOG_BURST_MAX, LOG_RATE_MAX};
 pub use limits::sql_disk::{PageSums, SqlDisk, SqlDiskLimits};
-#[doc(hidden)]
 pub use limits::sql_math::add_sql_math;
 pub use limits::sql_memory::SqlMemory;
 pub use limits::sql_state::SqlState;
 pub use os::heap::{configure_heap, give_back_memory};
-#[doc(hidden)]
 pub use os::kernel::withhold_descriptors;
 pub use os::kernel::{Confinement, DirectoryAccess};
 pub use os::resolver::use_built_in_resolvers;
@@ -126,7 +114,6 @@ pub use trigger::http::{
     Forwarded, REQUESTS_MAX, REQUESTS_QUEUED_MAX, ServeError, UploadWatch, Visit,
     end_with_grpc_status, http_server,
 };
-#[doc(hidden)]
 pub use trigger::http::{is_websocket_handshake, send_websocket_frames, set_websocket_headers};
 pub use trigger::load::RequestCounts;
 pub use trigger::trigger_names;

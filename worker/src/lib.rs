@@ -46,13 +46,10 @@ mod worker;
 
 pub use agent::detour::DetourDialer;
 pub use agent::membership::{Membership, Parting, Standing};
-#[doc(hidden)]
 pub use buses::Buses;
 pub use clock::Clock;
 pub use egress::is_dual_stack;
-#[doc(hidden)]
 pub use fabric::docker_api::DockerApiServer;
-#[doc(hidden)]
 pub use ingress::clients::{ActiveRequest, Client, Clients};
 pub use ingress::routes::{AccessLog, RouteTraffic};
 pub use mesh::{MESH_ALPN, MESH_PORT, MeshConfig, Passport, PeerLoad, RelayDialer};
@@ -73,4 +70,4 @@ pub use telemetry::logs::{
 };
 pub use telemetry::otlp::{Exported, Exporter};
 pub use telemetry::traffic::Traffic;
-pub use worker::{TaskHere, Worker, WorkerConfig, WorkerOptions};
+pub use worker::{TaskHere, Worker, WorkerConfig};

@@ -1,7 +1,5 @@
 //! The worker as the node sees it.
 
-mod options;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -21,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::transport::Channel;
 
-pub use self::options::WorkerOptions;
+use crate::agent::detour::DetourDialer;
 use crate::agent::membership::{Parting, Standing};
 use crate::agent::node_reports::NodeReports;
 use crate::agent::reports::Reports;
@@ -29,8 +27,8 @@ use crate::agent::{AdvertisedAddress, Agent, Ends, Line, conditions};
 use crate::clock::Clock;
 use crate::fabric::Fabric;
 use crate::ingress::Publisher;
-use crate::ingress::routes::{RouteTraffic, Router};
-use crate::mesh::{Alone, Links, MeshConfig, PeerLoad};
+use crate::ingress::routes::{AccessLog, RouteTraffic, Router};
+use crate::mesh::{Alone, Links, MeshConfig, PeerLoad, RelayDialer};
 use crate::storage::assignment_cache::{AssignmentCache, SealKey};
 use crate::storage::binds::Binds;
 use crate::storage::volumes::Volumes;
@@ -59,8 +57,8 @@ pub struct WorkerConfig {
     pub root: PathBuf,
     /// This node's ID.
     pub node_id: Id<Node>,
-    /// The IP address that it advertises to managers.
-    pub addr: String,
+    /// The IP address that it advertises to managers, which may change.
+    pub addr: watch::Receiver<String>,
     /// The node's description; a change is reported at once.
     pub description: watch::Receiver<NodeDescription>,
     /// The address that published ports are opened on.
@@ -82,6 +80,34 @@ pub struct WorkerConfig {
     pub clock: Clock,
     /// The telemetry collector, if any.
     pub otlp: Option<Exporter>,
+    /// The TCP ports of this machine that tasks may connect to.
+    pub host_ports: BTreeSet<u16>,
+    /// The serial ports that tasks may request.
+    pub serial_ports: Vec<skep_api::SerialPort>,
+    /// The buses that tasks may request.
+    pub buses: crate::Buses,
+    /// The TCP ports that this node uses for the swarm. Tasks can neither reach nor publish them.
+    pub swarm_ports: BTreeSet<u16>,
+    /// Without it, the mesh uses only direct connections.
+    pub relay: Option<RelayDialer>,
+    /// Without it, heartbeats use only the connection of the session.
+    pub detours: Option<DetourDialer>,
+    /// The ports on which routes are served.
+    pub route_ports: skep_api::RoutePorts,
+    /// Where requests to routes are logged.
+    pub access_log: Option<AccessLog>,
+    /// A separate channel to the managers, for requests to the web UI's host.
+    pub web_ui: Option<Channel>,
+    /// The node's conditions, which the worker reports to the managers.
+    pub conditions: skep_api::NodeConditions,
+    /// Whether managers compile for the node even if this build has a compiler.
+    pub never_compiles: bool,
+    /// Whether users' streams into tasks are refused.
+    pub no_exec: bool,
+    /// Whether a stack's tasks pass their files on to the next ones, as on the node of `skep up`.
+    pub keeps_files_of_stacks: bool,
+    /// Serves the tasks that are granted the Docker API.
+    pub docker_api: Option<crate::DockerApiServer>,
 }
 
 /// A task as its node sees it.
@@ -127,21 +153,10 @@ impl Worker {
         runtime: Runtime,
         channel: Channel,
     ) -> Result<Self, Error> {
-        Self::start_with(config, WorkerOptions::default(), images, runtime, channel)
-    }
-
-    /// Like [`Self::start`], with further settings.
-    pub fn start_with(
-        config: WorkerConfig,
-        options: WorkerOptions,
-        images: ImageStore,
-        runtime: Runtime,
-        channel: Channel,
-    ) -> Result<Self, Error> {
         let pulls = Arc::<Durations>::default();
         let tracer = tracer(&config);
         let fetcher = Arc::new(Fetcher::new(&images, &channel));
-        let needs_code = options.never_compiles || !cfg!(feature = "compiler");
+        let needs_code = config.never_compiles || !cfg!(feature = "compiler");
         let compilers = config.mesh.as_ref().map(|mesh| Compilers {
             fetcher: fetcher.clone(),
             images: images.clone(),
@@ -161,7 +176,7 @@ impl Worker {
             tracer,
             shell: Default::default(),
         };
-        let mut worker = Self::start_on(engine, config, options, channel)?;
+        let mut worker = Self::start_on(engine, config, channel)?;
         (worker.pulls, worker.compilers) = (pulls, compilers.filter(|_| needs_code));
         Ok(worker)
     }
@@ -169,49 +184,46 @@ impl Worker {
     pub(crate) fn start_on(
         engine: impl Engine,
         config: WorkerConfig,
-        options: WorkerOptions,
         channel: Channel,
     ) -> Result<Self, Error> {
         let (node, tracer, tenants) = (config.node_id, tracer(&config), engine.tenants().cloned());
-        let (volumes, logs) = (open_volumes(&config, &options)?, open_logs(&config)?);
+        let (volumes, logs) = (open_volumes(&config)?, open_logs(&config)?);
         let (present, reports) = (Arc::new(Present::default()), Arc::new(Reports::default()));
         let (contact, contacts) = watch::channel(Contact::default());
-        let (fabric, links, mesh_port) = open_network(&config, &options, &channel, &contacts);
-        let stores =
-            start_stores(&config, &options, &channel, links.as_ref(), &volumes, tenants.clone());
+        let (fabric, links, mesh_port) = open_network(&config, &channel, &contacts);
+        let stores = start_stores(&config, &channel, links.as_ref(), &volumes, tenants.clone());
         let ((query_sender, asks), stop) = (mpsc::channel(QUERIES_MAX), CancellationToken::new());
         let node_reports = NodeReports::new(node, &channel, &volumes, &fabric, &present);
-        let (ends, assignments) =
-            connect_agent(&config, &options, &reports, node_reports, &fabric, contact);
+        let (ends, assignments) = connect_agent(&config, &reports, node_reports, &fabric, contact);
         let (standing, awaits_seat) = (ends.standing.subscribe(), ends.awaits_seat.subscribe());
-        let addr = follow_address(&config.addr, &options, &fabric, &standing);
+        let addr = follow_address(config.addr.clone(), &fabric, &standing);
         let (engine, identity) = (Arc::new(engine), (node, AdvertisedAddress { addr, mesh_port }));
         let history = History::new(node, present.clone(), fabric.calls().clone(), tenants.clone());
-        let streams = TaskStreams::new(engine.clone(), &present, &fabric, options.no_exec);
+        let streams = TaskStreams::new(engine.clone(), &present, &fabric, config.no_exec);
         let sources = Sources::new(&logs, &volumes, links.as_ref(), &history, &stores, streams);
         let publisher = Publisher::new(config.ingress_addr, fabric.clone(), tracer.clone())
-            .routing(options.route_ports, options.access_log)
-            .serving_web_ui(options.web_ui);
+            .routing(config.route_ports, config.access_log)
+            .serving_web_ui(config.web_ui);
         let (description, router) = (publisher.describe(config.description), publisher.router());
-        let description = conditions::describe(description, options.conditions.clone());
+        let description = conditions::describe(description, config.conditions.clone());
         let agent = Agent::new(channel, identity, description, engine.clone(), sources, ends);
         let (line, meters, calls) = (agent.line(), publisher.meters(), fabric.calls().clone());
         let disk = AssignmentCache::new(config.root.join("kept"), config.seal_key);
         let parts = Parts {
             node,
             engine,
-            publisher: publisher.reserving(options.swarm_ports),
+            publisher: publisher.reserving(config.swarm_ports),
             fabric,
             volumes: volumes.clone(),
             binds: config.binds,
-            serial_ports: crate::serial::Ports::new(options.serial_ports, options.buses),
+            serial_ports: crate::serial::Ports::new(config.serial_ports, config.buses),
             stores: stores.clone(),
             logs: logs.clone(),
             reports,
             asks,
             contact: contacts.clone(),
             present: present.clone(),
-            conditions: options.conditions,
+            conditions: config.conditions,
             tracer,
         };
         let running = Supervisor::new(parts, disk, config.clock).run(assignments, stop.clone());
@@ -249,7 +261,6 @@ impl Worker {
     }
 
     /// Makes the goodbye of [`Self::stop`] say that the node leaves the swarm.
-    #[doc(hidden)]
     pub fn mark_leaving(&self) {
         self.line.is_leaving.store(true, std::sync::atomic::Ordering::Relaxed);
     }
@@ -286,7 +297,6 @@ impl Worker {
     }
 
     /// Whether the managers want this node to be one of them, and their Raft group does not have it.
-    #[doc(hidden)]
     pub fn awaits_seat(&self) -> bool {
         *self.awaits_seat.borrow()
     }
@@ -366,7 +376,6 @@ impl Worker {
     }
 
     /// The ID and the subnet of the swarm's ingress network, if managers have named one.
-    #[doc(hidden)]
     pub async fn ingress_network(&self) -> Option<(Id<skep_api::Network>, String)> {
         let (reply, response) = oneshot::channel();
         self.asks.send(Request::Ingress(reply)).await.ok()?;
@@ -412,7 +421,6 @@ impl Worker {
 /// The agent's channels, and the supervisor's end of the assignments.
 fn connect_agent(
     config: &WorkerConfig,
-    options: &WorkerOptions,
     reports: &Arc<Reports>,
     node_reports: NodeReports,
     fabric: &Fabric,
@@ -428,7 +436,7 @@ fn connect_agent(
         standing: watch::Sender::new(Standing::default()),
         awaits_seat: watch::Sender::new(false),
         unserved: config.unserved.clone(),
-        detours: options.detours.clone(),
+        detours: config.detours.clone(),
     };
     (ends, assignments)
 }
@@ -442,29 +450,26 @@ fn tracer(config: &WorkerConfig) -> Option<Tracer> {
 /// The fabric, the mesh and its port.
 fn open_network(
     config: &WorkerConfig,
-    options: &WorkerOptions,
     managers: &Channel,
     contact: &watch::Receiver<Contact>,
 ) -> (Arc<Fabric>, Option<Links>, u16) {
     let (fabric, links) = fabric(config.node_id, config.mesh.clone());
-    if let (Some(links), Some(dialer)) = (&links, &options.relay) {
+    if let (Some(links), Some(dialer)) = (&links, &config.relay) {
         links.use_relay(managers.clone(), dialer.clone(), contact.clone());
     }
     let mesh_port = links.as_ref().map_or(0, Links::port);
-    fabric.outside().allow_host_ports(host_ports(options, mesh_port));
+    fabric.outside().allow_host_ports(host_ports(config, mesh_port));
     fabric.outside().upstreams.set_managers(managers);
-    fabric.set_docker_api(options.docker_api.clone());
+    fabric.set_docker_api(config.docker_api.clone());
     (fabric, links, mesh_port)
 }
 
 /// The node's current address. The egress rules follow it.
 fn follow_address(
-    fixed: &str,
-    options: &WorkerOptions,
+    addr: watch::Receiver<String>,
     fabric: &Arc<Fabric>,
     standing: &watch::Receiver<Standing>,
 ) -> watch::Receiver<String> {
-    let addr = options.addr.clone().unwrap_or_else(|| watch::channel(fixed.to_owned()).1);
     let (mut changes, fabric, standing) = (addr.clone(), fabric.clone(), standing.clone());
     let update = move |addr: &str| fabric.outside().know(addr.parse().ok(), standing.clone());
     update(&addr.borrow());
@@ -534,9 +539,9 @@ fn spawn<E: Engine>(
     tasks
 }
 
-fn open_volumes(config: &WorkerConfig, options: &WorkerOptions) -> Result<Volumes, Error> {
+fn open_volumes(config: &WorkerConfig) -> Result<Volumes, Error> {
     let volumes = Volumes::open(&config.root.join("volumes"), config.disk_reserve)?;
-    Ok(volumes.with_binds(&config.binds).keeping_files_of_stacks(options.keeps_files_of_stacks))
+    Ok(volumes.with_binds(&config.binds).keeping_files_of_stacks(config.keeps_files_of_stacks))
 }
 
 fn open_logs(config: &WorkerConfig) -> Result<Logs, Error> {
@@ -547,9 +552,9 @@ fn open_logs(config: &WorkerConfig) -> Result<Logs, Error> {
 }
 
 /// The allowed host ports, except those that the swarm itself turned out to use.
-fn host_ports(options: &WorkerOptions, mesh_port: u16) -> BTreeSet<u16> {
-    let mut ports = options.host_ports.clone();
-    for port in options.swarm_ports.iter().chain([&mesh_port]) {
+fn host_ports(config: &WorkerConfig, mesh_port: u16) -> BTreeSet<u16> {
+    let mut ports = config.host_ports.clone();
+    for port in config.swarm_ports.iter().chain([&mesh_port]) {
         if ports.remove(port) {
             tracing::warn!("--allow-host-port {port} is ignored: the swarm uses this port");
         }
@@ -559,7 +564,6 @@ fn host_ports(options: &WorkerOptions, mesh_port: u16) -> BTreeSet<u16> {
 
 fn start_stores(
     config: &WorkerConfig,
-    options: &WorkerOptions,
     managers: &Channel,
     links: Option<&Links>,
     volumes: &Volumes,
@@ -573,7 +577,7 @@ fn start_stores(
         mesh: links.map(|links| Arc::new(links.clone()) as _),
         volumes: Arc::new(volumes.clone()),
         tenants,
-        conditions: options.conditions.clone(),
+        conditions: config.conditions.clone(),
     };
     NodeStores::start(host, |server| {
         if let Some(links) = links {

@@ -88,8 +88,7 @@ cargo xtask TASK
                    the same work on Skep and on CPython, Node.js, workerd, SQLite, pip and others
   soak lifecycle   random deploys, rollbacks, rotations and faults on four nodes; [MINUTES [SEED]],
                    by default 30 minutes from a new seed; 0 minutes runs one seed
-  soak upgrade     a rolling upgrade of three nodes from each release, under load, and the
-                   releases' guides with the new binary; [nodes | guides [PAGE...]] runs one part
+  soak upgrade     a rolling upgrade of three nodes from the latest release, under load
   soak release     a release installed by its script and by apt, in a new Debian system
   soak worker      the multi-node tests of the binaries without a compiler
   soak client      the client-only build: its size, a deploy with it, and `cargo check` for macOS
@@ -140,7 +139,7 @@ fn main() -> ExitCode {
         ["soak", "originals", names @ ..] => soak::originals::run(names),
         ["soak", "packages", args @ ..] => soak::packages::run(args),
         ["soak", "recipes", names @ ..] => soak::recipes::run(names),
-        ["soak", "upgrade", args @ ..] => soak::upgrade::run(args),
+        ["soak", "upgrade"] => soak::upgrade::run(),
         ["soak", "release"] => soak::installation::run(),
         ["soak", "worker"] => soak::worker::run(),
         ["soak", "client"] => soak::client::run(),

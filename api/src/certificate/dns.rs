@@ -20,7 +20,6 @@ const RFC_2136: &str = "rfc2136://";
 /// How a swarm publishes DNS-01 challenges. Needs feature level 6.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct AcmeDns {
     /// What changes the records. DNS-01 is off without one.
     pub provider: Option<DnsProvider>,
@@ -33,7 +32,6 @@ pub struct AcmeDns {
 /// What adds and removes TXT records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum DnsProvider {
     /// Dynamic updates at this `HOST:PORT`.
     Rfc2136(String),
@@ -43,7 +41,6 @@ pub enum DnsProvider {
 
 /// A key for signing DNS messages (RFC 8945).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TsigKey {
     /// Its name, in lower case and without a final dot.
     pub name: String,
@@ -56,7 +53,6 @@ pub struct TsigKey {
 /// The credentials that bind a new ACME account to an account at its CA.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ExternalAccount {
     /// The key's ID.
     pub kid: String,

@@ -15,7 +15,6 @@ use crate::{
 /// node's tasks tell a grant extension from a config. If an item does not decode, its previous
 /// version stays in force and [`Self::error`] reports the failure.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct ItemDecoder {
     tasks: BTreeSet<Id<Task>>,
     /// The configs and the extensions. Users' secrets are not retained.

@@ -12,7 +12,6 @@ const PREFIX: &str = "skep.node_labels=";
 
 /// Labels of a node, as they were when a task was assigned to it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct FrozenLabels {
     /// The labels that the task reads.
     pub values: BTreeMap<String, String>,

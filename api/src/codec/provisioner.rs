@@ -8,7 +8,6 @@ const STACK: &str = "@provisioner";
 
 /// The rights of a provisioner.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Provisioner {
     /// The templates that it may use; empty for all.
     pub templates: Vec<String>,

@@ -7,9 +7,7 @@ use super::ServerProtocol::{self, MongoDb, Mqtt, MySql, Postgres, Redis, Tcp};
 use crate::Reference;
 
 /// A server that is recognised by the name of its image.
-#[doc(hidden)]
 #[derive(Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KnownServer {
     /// The product's name.
     pub name: &'static str,

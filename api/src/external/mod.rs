@@ -22,10 +22,8 @@ use crate::{Destination, Error, HOST_GATEWAY_NAME, Result, ServiceSpec, excerpt}
 const ADDRESSES_MAX: usize = 16;
 
 /// The server that a service stands for.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ExternalServer {
     /// The first one is probed.
     pub addresses: Vec<ServerAddress>,
@@ -34,9 +32,7 @@ pub struct ExternalServer {
 }
 
 /// One port of an external server.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ServerAddress {
     /// The service's ports that lead here.
     pub ports: Vec<u16>,

@@ -31,10 +31,8 @@ const CLIENTS: &[(ServerProtocol, &[&str])] = &[
 const TLS_FLAGS: &[&str] = &["--tls", "--ssl", "--cafile", "--capath"];
 
 /// How a node asks an external server whether it is ready.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum ServerProtocol {
     /// A startup message.
     Postgres,

@@ -9,7 +9,6 @@ use crate::{Result, excerpt};
 /// How the request of an HTTP health check differs from a plain `GET`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct HealthRequest {
     /// The method, unless it is the default, `GET`.
     pub method: Option<String>,

@@ -15,7 +15,6 @@ const SECRET_CHARS: usize = 25;
 
 /// A join token: the digest of the swarm's root, and the secret of a role.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct JoinToken {
     /// The digest of the root certificate in DER.
     pub root: Digest,

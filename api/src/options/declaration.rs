@@ -10,7 +10,6 @@ use crate::{Error, Result, excerpt, parse_duration};
 
 /// The declaration of one option: `x-skep.NAME` in a compose file, `skep.NAME` as a service label.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct ServiceOption {
     /// The key under `x-skep`.
     pub name: &'static str,
@@ -31,7 +30,6 @@ pub struct ServiceOption {
 
 /// How a change of an option reaches running tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum OptionChange {
     /// Tasks keep running, and the new value applies at once.
     Live,

@@ -15,7 +15,6 @@ use crate::{
 
 /// The routes of one service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ServiceRoutes {
     /// The service.
     pub service: Id<Service>,

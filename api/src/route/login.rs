@@ -35,7 +35,6 @@ impl RouteSpec {
     }
 
     /// Whether it would serve the requests of `other`, if that did not exist.
-    #[doc(hidden)]
     pub fn covers(&self, other: &Self) -> bool {
         let wildcard = other.host.split_once('.').map(|(_, domain)| format!("*.{domain}"));
         let rest = other.path.strip_prefix(&self.path);

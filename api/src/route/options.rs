@@ -40,7 +40,6 @@ const FRAMING_HEADERS: [&str; 11] = [
 /// HTTP's Basic authentication (RFC 7617).
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct BasicAuth {
     /// The name of the secret that holds an [htpasswd file](crate::PasswordFile).
     pub secret: String,
@@ -51,7 +50,6 @@ pub struct BasicAuth {
 /// The response of a route that is in maintenance.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Maintenance {
     /// Plain text for visitors; empty for the default.
     pub message: String,
@@ -64,7 +62,6 @@ pub struct Maintenance {
 /// One or more networks. The text form separates them by commas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-#[non_exhaustive]
 pub struct ClientNetworks(Vec<IpNet>);
 
 impl ClientNetworks {

@@ -19,7 +19,6 @@ const ROUNDS_DEFAULT: u32 = 5000;
 
 /// The users of an htpasswd file.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct PasswordFile {
     /// The hash of each user. There is at least one.
     pub users: BTreeMap<String, PasswordHash>,
@@ -27,7 +26,6 @@ pub struct PasswordFile {
 
 /// A well-formed password hash.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct PasswordHash {
     /// Its algorithm.
     pub scheme: PasswordScheme,
@@ -37,7 +35,6 @@ pub struct PasswordHash {
 
 /// The algorithm of a [`PasswordHash`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PasswordScheme {
     /// `$2y$`, `$2b$` or `$2a$`, with its cost.
     Bcrypt(u32),

@@ -49,7 +49,6 @@ const WIDER: Problem = "the path above has a special character, so the line prot
 
 /// A login of a protected path.
 #[derive(Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct User {
     /// The user's name.
     pub name: String,

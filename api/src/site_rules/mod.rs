@@ -4,8 +4,6 @@
 //! Parsing never fails. A line that cannot be followed is reported and skipped, unless it may be
 //! meant to protect something: then it closes all that it may have meant. No report quotes a file.
 
-#![doc(hidden)]
-
 mod headers;
 mod pattern;
 mod redirects;
@@ -42,7 +40,6 @@ type Problem = &'static str;
 
 /// A line that is not empty or a comment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RuleLine {
     /// Its number, from 1.
     pub number: usize,
@@ -189,7 +186,6 @@ impl SiteRules {
 
 /// Whether a request's path names something in the site.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Found {
     /// A file, or a directory with an index.
     Content,

@@ -30,7 +30,6 @@ const ESCAPED: &AsciiSet =
 
 /// A request as the rules see it.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Request<'a> {
     /// Decoded, and without empty, `.` or `..` segments.
     pub path: String,

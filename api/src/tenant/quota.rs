@@ -28,7 +28,6 @@ macro_rules! quotas {
     ($($variant:ident $name:literal $unit:ident, $least:expr, $default:expr, $help:literal;)*) => {
         /// A finite resource that a tenant has a limit for.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-        #[non_exhaustive]
         pub enum Quota {
             $(#[doc = $help] $variant,)*
         }

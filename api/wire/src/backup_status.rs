@@ -2,7 +2,6 @@
 
 use crate::pb;
 
-#[doc(hidden)]
 impl pb::BackupItem {
     /// Its entry in the response to `GetLineage`.
     pub fn lineage_in<'a>(&self, all: &'a [pb::LineageItem]) -> Option<&'a pb::LineageItem> {

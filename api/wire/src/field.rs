@@ -96,7 +96,6 @@ pub(crate) fn narrow<T: TryFrom<u32>>(field: &'static str, number: u32) -> Resul
 }
 
 /// A duration in nanoseconds; the wire's longest, 584 years, stands for all longer ones.
-#[doc(hidden)]
 pub fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

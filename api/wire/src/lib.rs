@@ -31,7 +31,6 @@ mod service;
 mod spec;
 mod status;
 mod task;
-#[doc(hidden)]
 pub mod task_stream;
 mod unary;
 mod usage;
@@ -41,10 +40,8 @@ mod warnings;
 
 pub use error::WireError;
 pub use event_filters::EventFilters;
-#[doc(hidden)]
 pub use field::nanos;
 pub use log_source::LogSource;
-#[doc(hidden)]
 pub use needs::dependents;
 pub use packed::{SharedItem, Unpacker};
 pub use records::{add_record, attach_records, records_of};
@@ -57,7 +54,6 @@ pub use warnings::{warnings_of, with_warnings};
 
 /// The messages and services of `proto/*.proto`, with their clients and servers.
 #[allow(
-    missing_docs,
     unreachable_pub,
     clippy::all,
     clippy::allow_attributes_without_reason,

@@ -7,7 +7,6 @@ const SHIFT: u32 = 56;
 
 /// The log that a subscription reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub enum LogSource {
     /// The tasks that managers still list. Docker's client fails on a line of any other.
     #[default]
@@ -17,7 +16,6 @@ pub enum LogSource {
     /// The node's daemon.
     Daemon = 2,
     /// The samples of one task's stacks.
-    #[doc(hidden)]
     Profile = 3,
 }
 

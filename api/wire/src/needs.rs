@@ -5,7 +5,6 @@ use std::fmt;
 use crate::{UserChannel, pb};
 
 /// Asks a node for the dependents of a resource. A failure gives one entry which says so.
-#[doc(hidden)]
 pub async fn dependents(
     mut node: pb::node_control_client::NodeControlClient<UserChannel>,
     kind: pb::ResourceKind,
@@ -21,7 +20,6 @@ pub async fn dependents(
     }
 }
 
-#[doc(hidden)]
 impl pb::Dependent {
     /// The kind of an entry that stands for dependents which could not be listed.
     pub const UNKNOWN: &'static str = "unknown";

@@ -38,9 +38,6 @@ pub struct SharedItem {
     deltas: Mutex<VecDeque<(Option<u64>, Bytes)>>,
 }
 
-// Released types are unwind safe, which parking_lot's locks do not imply.
-impl std::panic::RefUnwindSafe for SharedItem {}
-
 impl SharedItem {
     /// Encodes `item`.
     pub fn new(item: &AssignmentItem) -> Self {

@@ -8,7 +8,6 @@ const KEY: &str = "skep-records-bin";
 pub(crate) const RECORDS_BYTES_MAX: usize = 2048;
 
 /// Sends `records` with the message that `metadata` belongs to.
-#[doc(hidden)]
 pub fn attach_records(metadata: &mut MetadataMap, records: &Records) -> Result<()> {
     let json = records.encode();
     if json.len() > RECORDS_BYTES_MAX {
@@ -24,7 +23,6 @@ pub fn attach_records(metadata: &mut MetadataMap, records: &Records) -> Result<(
 }
 
 /// Adds one record to those in `metadata`.
-#[doc(hidden)]
 pub fn add_record(metadata: &mut MetadataMap, record: &impl skep_api::Record) -> Result<()> {
     let mut records = records_of(metadata)?;
     records.put(record);
@@ -32,7 +30,6 @@ pub fn add_record(metadata: &mut MetadataMap, record: &impl skep_api::Record) ->
 }
 
 /// The records that were [attached](attach_records).
-#[doc(hidden)]
 pub fn records_of(metadata: &MetadataMap) -> Result<Records> {
     let Some(value) = metadata.get_bin(KEY) else { return Ok(Records::default()) };
     Records::decode(&value.to_bytes().map_err(|_| Error::invalid("the records are not base64"))?)

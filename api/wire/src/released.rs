@@ -12,7 +12,6 @@ pub fn is_unknown_call(status: &Status) -> bool {
 
 /// Whether a manager may lack the call that a node has made. A released manager denies a method that
 /// it does not know, so any denial counts.
-#[doc(hidden)]
 pub fn is_unknown_or_denied(status: &Status) -> bool {
     matches!(status.code(), Code::Unimplemented | Code::PermissionDenied)
 }

@@ -24,7 +24,6 @@ pub fn to_status(error: &Error) -> Status {
 }
 
 /// Like [`to_status`], with the code and the records that the error got where it arose.
-#[doc(hidden)]
 pub fn coded_status(coded: &CodedError) -> Status {
     let (error, mut metadata) = (&coded.error, MetadataMap::new());
     metadata.insert(CODE, MetadataValue::from_static(coded.code.map_or("other", ErrorCode::name)));

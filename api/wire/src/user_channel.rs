@@ -26,7 +26,6 @@ pub fn user_channel(channel: Channel, authorization: Option<HeaderValue>) -> Use
 ///
 /// The methods' visibility comes first. A line is `method: module::Client;`, optionally with the
 /// size of the largest response after a comma. Without one, tonic's limit of 4 MiB applies.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! user_clients {
     ($vis:vis, {

@@ -5,16 +5,16 @@ mod join;
 mod log_writer;
 
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::process::{Pid, WaitOptions, waitpid};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use skep_api::SerialPort;
+use skep_api::bus::BusOffer;
 use skep_api::{Bytes, RoutePorts};
-use skep_daemon::{
-    DiskReserve, Edition, Ending, Listen, NodeConfig, NodeOptions, TlsFiles, reload,
-};
+use skep_daemon::{AccessLog, DiskReserve, Edition, Ending, Listen, NodeConfig, TlsFiles, reload};
 use tracing_subscriber::filter::Targets;
 
 use crate::args::{Connect, Daemon};
@@ -163,42 +163,37 @@ fn start(edition: Edition, connect: &Connect, args: Daemon) -> CliResult<()> {
     let format = args.log_format.clone().or_else(|| file.log_format.clone());
     // openraft logs an unreachable member fifty times a second, and the manager logs it once.
     log_to_stderr(format.as_deref().unwrap_or("text"), "info,openraft=off")?;
-    let options = node_options(&args, &file)?;
     let validates = args.validate;
     let config = node_config(connect, args, file)?;
     if validates {
         edition.check(&config)?;
-        options.validate(&config).map_err(node_error)?;
+        config.validate().map_err(node_error)?;
         return out::line("configuration OK");
     }
-    run_node(edition, config, options, || reload::restart(&in_force))
+    run_node(edition, config, || reload::restart(&in_force))
 }
 
 /// Runs the node of `skep up`, which logs only errors. `settings` has the keys of a settings file.
 pub fn run_with_settings(edition: Edition, host: String, settings: Value) -> CliResult<()> {
     log_to_stderr("text", "error,openraft=off")?;
-    let (config, mut options) = read_settings(host, settings)?;
-    (options.prefers_baseline_code, options.keeps_files_of_stacks) = (true, true);
-    run_node(edition, config, options, skep_daemon::start_anew)
+    let mut config = read_settings(host, settings)?;
+    (config.prefers_baseline_code, config.keeps_files_of_stacks) = (true, true);
+    run_node(edition, config, skep_daemon::start_anew)
 }
 
 /// Checks the same settings, as `--validate` does.
 pub fn check_settings(host: String, settings: Value) -> CliResult<()> {
-    let (config, options) = read_settings(host, settings)?;
-    options.validate(&config).map_err(node_error)
+    read_settings(host, settings)?.validate().map_err(node_error)
 }
 
-fn read_settings(host: String, settings: Value) -> CliResult<(NodeConfig, NodeOptions)> {
+fn read_settings(host: String, settings: Value) -> CliResult<NodeConfig> {
     let file = Settings::from_json(&settings)?;
-    let args = Daemon::default();
-    let options = node_options(&args, &file)?;
-    Ok((node_config(&Connect::to(host), args, file)?, options))
+    node_config(&Connect::to(host), Daemon::default(), file)
 }
 
 fn run_node(
     edition: Edition,
     config: NodeConfig,
-    options: NodeOptions,
     restart: impl FnOnce() -> std::io::Error,
 ) -> CliResult<()> {
     reap_inherited_children();
@@ -211,7 +206,7 @@ fn run_node(
         .thread_name("skep")
         .build()?;
     let ending = runtime.block_on(async {
-        edition.run(config, options, skep_daemon::stop_signal()?).await.map_err(node_error)
+        edition.run(config, skep_daemon::stop_signal()?).await.map_err(node_error)
     });
     if !matches!(ending, Ok(Ending::Stopped)) {
         // Just before an exec, SIGPIPE becomes fatal again, so no connection may still be written.
@@ -240,35 +235,44 @@ fn node_error(error: skep_api::Error) -> CliError {
     CliError { message: error.message, hint: error.hint, code: 1 }
 }
 
-fn node_options(args: &Daemon, file: &Settings) -> CliResult<NodeOptions> {
-    let mut options = NodeOptions::default();
-    args.join.clone().apply(file, &mut options);
-    options.registry_mirrors = [&args.registry_mirrors[..], &file.registry_mirror].concat();
-    options.allow_host_ports = [&args.allow_host_ports[..], &file.allow_host_port].concat();
-    options.no_exec = args.no_exec || file.no_exec;
-    options.acme_dns_hook = args.acme_dns_hook.clone().or_else(|| file.acme_dns_hook.clone());
-    options.releases_dir = args.releases_dir.clone().or_else(|| file.releases_dir.clone());
+fn devices(args: &Daemon, file: &Settings) -> CliResult<(Vec<SerialPort>, Vec<BusOffer>)> {
+    let (mut serial_ports, mut buses) = (Vec::new(), Vec::new());
     for text in args.allow_devices.iter().chain(&file.allow_device) {
-        match skep_api::bus::BusOffer::parse(text)? {
-            Some(offer) => options.buses.push(offer),
-            None => options.serial_ports.push(text.parse::<skep_api::SerialPort>()?),
+        match BusOffer::parse(text)? {
+            Some(offer) => buses.push(offer),
+            None => serial_ports.push(text.parse()?),
         }
     }
-    options.route_ports = file.ingress(args).1;
-    let root = args.data_root.clone().or_else(|| file.data_root.clone());
-    let root = root.unwrap_or_else(skep_daemon::default_data_root);
-    if let Some(path) = args.access_log.as_ref().or(file.access_log.as_ref())
-        && (args.validate || !reload::omits_access_log(path, &root))
-    {
-        let invalid =
-            |error: std::io::Error| CliError::flag("--access-log", &path.to_string_lossy(), &error);
-        options.access_log = reload::open_access_log(path).map_err(invalid)?;
+    Ok((serial_ports, buses))
+}
+
+fn access_log(args: &Daemon, file: &Settings, root: &Path) -> CliResult<Option<AccessLog>> {
+    let path = args.access_log.as_ref().or(file.access_log.as_ref());
+    let Some(path) = path.filter(|it| args.validate || !reload::omits_access_log(it, root)) else {
+        return Ok(None);
+    };
+    reload::open_access_log(path)
+        .map_err(|error| CliError::flag("--access-log", &path.to_string_lossy(), &error))
+}
+
+fn tls_files(connect: &Connect, file: &Settings) -> CliResult<Option<TlsFiles>> {
+    let ca = connect.tlscacert.clone().or_else(|| file.tlscacert.clone());
+    let cert = connect.tlscert.clone().or_else(|| file.tlscert.clone());
+    let key = connect.tlskey.clone().or_else(|| file.tlskey.clone());
+    match (ca, cert, key) {
+        (None, None, None) => Ok(None),
+        (Some(ca), Some(cert), Some(key)) => Ok(Some(TlsFiles { ca, cert, key })),
+        _ => Err(CliError::new("--tlscacert, --tlscert and --tlskey must be used together")),
     }
-    Ok(options)
 }
 
 fn node_config(connect: &Connect, args: Daemon, file: Settings) -> CliResult<NodeConfig> {
-    let (ingress_addr, _) = file.ingress(&args);
+    let (ingress_addr, route_ports) = file.ingress(&args);
+    let data_root = args.data_root.clone().or_else(|| file.data_root.clone());
+    let data_root = data_root.unwrap_or_else(skep_daemon::default_data_root);
+    let (serial_ports, buses) = devices(&args, &file)?;
+    let access_log = access_log(&args, &file, &data_root)?;
+    let (tls, join) = (tls_files(connect, &file)?, args.join.with(&file));
     let hosts = if connect.hosts.is_empty() { &file.host } else { &connect.hosts };
     // Only the daemon itself has the activated sockets.
     let hosts = hosts.iter().filter(|host| !(args.validate && *host == "fd://"));
@@ -280,23 +284,13 @@ fn node_config(connect: &Connect, args: Daemon, file: Settings) -> CliResult<Nod
     let compile_memory = args.compile_memory.or(file.compile_memory);
     let compile_memory = size("--compile-memory", compile_memory)?;
     let image_cache_max = size("--image-cache-max", args.image_cache_max.or(file.image_cache_max))?;
-    let ca = connect.tlscacert.clone().or(file.tlscacert);
-    let cert = connect.tlscert.clone().or(file.tlscert);
-    let key = connect.tlskey.clone().or(file.tlskey);
-    let tls = match (ca, cert, key) {
-        (None, None, None) => None,
-        (Some(ca), Some(cert), Some(key)) => Some(TlsFiles { ca, cert, key }),
-        _ => {
-            return Err(CliError::new("--tlscacert, --tlscert and --tlskey must be used together"));
-        }
-    };
     let disk_reserve = match args.disk_reserve.or(file.disk_reserve) {
         None => DiskReserve::DEFAULT,
         Some(text) => disk_reserve(&text)?,
     };
     let generic = [args.node_generic_resources, file.node_generic_resource].concat();
     Ok(NodeConfig {
-        data_root: args.data_root.or(file.data_root).unwrap_or_else(skep_daemon::default_data_root),
+        data_root,
         listen,
         node_name: args.node_name.or(file.node_name),
         ingress_addr,
@@ -319,6 +313,18 @@ fn node_config(connect: &Connect, args: Daemon, file: Settings) -> CliResult<Nod
         seal_key_file: args.seal_key_file.or(file.seal_key_file),
         image_cache_max: image_cache_max.unwrap_or(NodeConfig::IMAGE_CACHE_MAX_DEFAULT),
         feature_level: args.feature_level.unwrap_or(NodeConfig::FEATURE_LEVEL),
+        allow_host_ports: [args.allow_host_ports, file.allow_host_port].concat(),
+        serial_ports,
+        buses,
+        route_ports,
+        access_log,
+        registry_mirrors: [args.registry_mirrors, file.registry_mirror].concat(),
+        join,
+        acme_dns_hook: args.acme_dns_hook.or(file.acme_dns_hook),
+        releases_dir: args.releases_dir.or(file.releases_dir),
+        no_exec: args.no_exec || file.no_exec,
+        prefers_baseline_code: false,
+        keeps_files_of_stacks: false,
     })
 }
 
@@ -387,7 +393,7 @@ fn disk_reserve(text: &str) -> CliResult<DiskReserve> {
 /// Spans that cost nothing per request are at error level, so that every filter keeps their IDs.
 fn log_to_stderr(format: &str, filter: &str) -> CliResult<()> {
     use tracing_subscriber::prelude::*;
-    let asked = std::env::var("SKEP_LOG").ok().and_then(|asked| log_filter(&asked));
+    let asked = std::env::var("SKEP_LOG").ok().and_then(|asked| asked.parse::<Targets>().ok());
     let filter = asked.or_else(|| filter.parse().ok()).unwrap_or_default();
     let layer = tracing_subscriber::fmt::layer().with_writer(|| log_writer::LogWriter);
     let log = tracing_subscriber::registry().with(filter);
@@ -405,38 +411,9 @@ fn log_to_stderr(format: &str, filter: &str) -> CliResult<()> {
     result.map_err(|error| CliError::new(format!("cannot initialize logging: {error}")))
 }
 
-/// Parses `SKEP_LOG`. The targets under which earlier releases logged also select the moved code.
-fn log_filter(text: &str) -> Option<Targets> {
-    let filter: Targets = text.parse().ok()?;
-    let moved = filter.iter().filter_map(|(target, level)| {
-        match target {
-            "skep_worker" | "skep_worker::stores" => return Some(("skep_store".to_owned(), level)),
-            "skep_worker::backup" => return Some(("skep_store::backup".to_owned(), level)),
-            _ => {}
-        }
-        let rest = target.strip_prefix("skep_node").or(target.strip_prefix("skep_edge_node"))?;
-        Some((format!("skep_daemon{rest}"), level))
-    });
-    Some(filter.clone().with_targets(moved).with_targets(&filter))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn released_log_targets_still_select_the_daemon() {
-        for (text, is_enabled) in [
-            ("info,skep_node=debug", true),
-            ("skep_edge_node::member=debug", true),
-            ("skep_node::identity=debug", false),
-            ("debug,skep_node=off", false),
-            ("skep_daemon=off,skep_node=debug", false),
-        ] {
-            let (filter, debug) = (log_filter(text).unwrap(), "debug".parse().unwrap());
-            assert_eq!(filter.would_enable("skep_daemon::member", &debug), is_enabled, "{text}");
-        }
-    }
 
     #[test]
     fn a_restart_passes_on_the_keys_that_are_set_except_the_token() {

@@ -3,8 +3,6 @@
 //!
 //! Only `daemon` may use the node's crates, because the rest is also in the client-only build.
 
-#![doc(hidden)]
-
 pub mod args;
 pub mod client;
 pub mod connection;

@@ -39,8 +39,7 @@ pub(super) async fn items(client: &Client) -> CliResult<Vec<pb::LineageItem>> {
 
 /// Tells the leader whether each snapshot could be restored.
 pub(super) async fn record_proofs(client: &Client, snapshots: BTreeMap<String, bool>) {
-    let mut request = pb::RecordProofsRequest::default();
-    request.snapshots = snapshots;
+    let request = pb::RecordProofsRequest { snapshots };
     if let Err(error) = client.backup_lineage().record_proofs(request).await {
         let why = match manager_lacks_call(&error) {
             true => "a manager runs Skep 0.4.0 or earlier".to_owned(),

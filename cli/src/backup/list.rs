@@ -57,7 +57,6 @@ async fn spans(source: &Source, args: &BackupList) -> CliResult<Spans> {
             Subject::State => ("swarm", "swarm".to_owned()),
             Subject::Store(name) => ("store", name.clone()),
             Subject::Volume(name, _) => ("volume", format!("{name}@{}", snapshot.host)),
-            _ => continue,
         };
         if snapshot.subject == Subject::State && args.key_file.is_some() && node_api::HAS_SQLITE {
             match source.stacks(snapshot.name(set)).await {

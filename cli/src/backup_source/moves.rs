@@ -67,8 +67,10 @@ mod tests {
     #[test]
     fn a_later_move_displaces_only_a_spare_copy() {
         let [used, other, third] = [1, 2, 3].map(Id::<Node>::from_u128);
-        let mut header = StateHeader::default();
-        header.volumes = [used, other].map(|node| ("data".to_owned(), node)).into();
+        let mut header = StateHeader {
+            volumes: [used, other].map(|node| ("data".to_owned(), node)).into(),
+            ..Default::default()
+        };
         let of = |header: &StateHeader, moves: &[_]| {
             displaced(header, "data", &BTreeMap::from_iter(moves.to_vec()))
         };

@@ -52,8 +52,7 @@ async fn connect(client: &Client, forward: u64, mut socket: TcpStream) -> CliRes
     // Until the connection is complete, closing resets it. A truncated response must not look whole.
     rustix::net::sockopt::set_socket_linger(&socket, Some(Duration::ZERO))
         .map_err(std::io::Error::from)?;
-    let mut start = pb::TaskStreamStart::default();
-    start.forward = forward;
+    let start = pb::TaskStreamStart { forward, ..Default::default() };
     let failure = |status: tonic::Status| CliError::new(status.message());
     let stream = TaskStream::open(client.task_streams(), start).await.map_err(failure)?;
     let (reader, mut writer) = socket.split();

@@ -223,10 +223,12 @@ fn machine(daemon: &Address, bound: Option<IpAddr>) -> Option<String> {
 impl Page {
     async fn follow(self) -> Result<Outcome, String> {
         let Self { address, host, mut path } = self;
-        let mut options = HttpOptions::default();
-        options.ignores_http_proxy = true;
-        options.connect_timeout = Some(CONNECT_TIME_MAX);
-        options.timeout = Some(RESPONSE_TIME_MAX);
+        let options = HttpOptions {
+            ignores_http_proxy: true,
+            connect_timeout: Some(CONNECT_TIME_MAX),
+            timeout: Some(RESPONSE_TIME_MAX),
+            ..Default::default()
+        };
         let (mut retries, mut redirects) = (0..RETRIES_MAX, 0..REDIRECTS_MAX);
         loop {
             let Ok(url) = format!("http://{address}{path}").parse() else {

@@ -25,7 +25,6 @@ use crate::{Catalog, Manifest, ManifestEntry};
 
 /// What brings the tenants back within their budgets.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Thinning {
     /// The snapshots to delete.
     pub delete: Vec<Snapshot>,

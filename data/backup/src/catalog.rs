@@ -8,7 +8,6 @@ use crate::layout::{Snapshot, Subject};
 
 /// The complete snapshots of a set. Each subject's are ordered from oldest to newest.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Catalog(BTreeMap<Subject, Vec<Snapshot>>);
 
 impl Catalog {

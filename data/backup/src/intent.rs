@@ -5,7 +5,6 @@ use skep_api::{Error, ErrorKind, Result};
 
 /// Why a client sends a volume's archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum VolumeIntent {
     /// A rebuild waits for this volume of a lost node.
     Rebuild,

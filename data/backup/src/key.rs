@@ -14,16 +14,13 @@ use zeroize::Zeroizing;
 
 /// The key that objects are encrypted to.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct PublicKey(Arc<pq::Recipient>);
 
 /// The key that decrypts objects. Only the administrator's client sees it.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct SecretKey(Arc<pq::Identity>);
 
 /// Encrypts one object, piece by piece.
-#[non_exhaustive]
 pub struct Encryptor {
     writer: StreamWriter<Output>,
     output: Output,

@@ -33,7 +33,6 @@ pub type Owner = Option<String>;
 
 /// What a series of snapshots backs up.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Subject {
     /// The swarm's state.
     State,
@@ -45,7 +44,6 @@ pub enum Subject {
 
 /// The name of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Snapshot {
     /// What it backs up.
     pub subject: Subject,
@@ -62,13 +60,11 @@ pub struct Snapshot {
     /// The host name of a volume's node.
     pub host: String,
     /// The ordinal of the snapshot whose chain has the rest of a volume.
-    #[doc(hidden)]
     pub base: Option<u64>,
 }
 
 /// The name of a blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Blob {
     /// The digest of its plaintext.
     pub digest: Digest,
@@ -173,7 +169,6 @@ pub fn is_generation(name: &str) -> bool {
 }
 
 /// Whether a volume's snapshot of this generation has a base.
-#[doc(hidden)]
 pub fn is_incremental(generation: &str) -> bool {
     let name = format!("{}volume/name/host/{generation}", snapshots("set"));
     Snapshot::parse("set", &name).is_some_and(|snapshot| snapshot.base.is_some())

@@ -21,13 +21,11 @@ mod catalog;
 mod intent;
 mod key;
 pub mod layout;
-#[doc(hidden)]
 pub mod lineage;
 mod manifest;
 pub mod retention;
 mod state;
 mod targets;
-#[doc(hidden)]
 pub mod volume;
 
 pub use budget::Thinning;
@@ -37,5 +35,4 @@ pub use key::{Encryptor, PublicKey, SecretKey};
 pub use manifest::{Checksum, LogSummary, Manifest, ManifestEntry};
 pub use state::{StateHeader, StateImage};
 pub use targets::{Credentials, Location, ObjectStream, ObjectWriter, Target};
-#[doc(hidden)]
 pub use targets::{Objects, SendRequest};

@@ -21,7 +21,6 @@ use crate::{Catalog, Manifest};
 /// The part of a manifest that is about the whole set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct SetLineage {
     /// The names of the objects under [`prefix`].
     pub marks: BTreeSet<String>,
@@ -35,7 +34,6 @@ pub struct SetLineage {
 /// The part of a manifest that is about one snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Provenance {
     /// Whether its node kept a receipt.
     pub is_tracked: bool,
@@ -53,7 +51,6 @@ pub struct Provenance {
 
 /// Where a branch leaves a history.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Fork {
     /// The last snapshot before the branch.
     pub predecessor: Snapshot,
@@ -167,8 +164,7 @@ impl Policy {
             let subject = &series[0].subject;
             let own = all.iter().filter(|it| it.0.predecessor.subject == *subject);
             let backups = Vec::from_iter(series.iter().map(|snapshot| {
-                let mut backup = Backup::default();
-                backup.ordinal = snapshot.ordinal;
+                let mut backup = Backup { ordinal: snapshot.ordinal, ..Default::default() };
                 if let Some(entry) = manifest.entry(snapshot) {
                     backup.is_proven = entry.lineage.proven.is_some();
                     backup.is_sound = manifest.is_restorable(catalog, snapshot)

@@ -21,14 +21,12 @@ use crate::layout::{self, Blob, Snapshot};
 
 /// The snapshots and blobs of one set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Manifest {
     set: String,
     /// When the set's marker was last written.
     pub marked: Time,
     /// The objects, by name.
     pub objects: BTreeMap<String, ManifestEntry>,
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "crate::lineage::is_default")]
     pub lineage: crate::lineage::SetLineage,
 }
@@ -36,7 +34,6 @@ pub struct Manifest {
 /// A snapshot with its logs, or a blob.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ManifestEntry {
     /// The size of the ciphertext.
     pub bytes: u64,
@@ -55,24 +52,20 @@ pub struct ManifestEntry {
     /// A volume's salted digest, and when its node last found the same.
     pub content: Option<(Digest, Time)>,
     /// The files of a volume that it lacks, or that changed while they were read.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "is_zero")]
     pub flaws: u64,
     /// Set if it has the files that a restore replaced: the time for the command that undoes that.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undo: Option<Time>,
     /// The ordinal of a tenant's next snapshot, which its budget may have deleted since.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) replaced_by: Option<u64>,
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "crate::lineage::is_default")]
     pub lineage: crate::lineage::Provenance,
 }
 
 /// Consecutive logs, in constant space: a generation can have 86,400.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LogSummary {
     /// Their number.
     pub count: u64,
@@ -81,7 +74,6 @@ pub struct LogSummary {
 }
 
 /// Computes the size and the digest of a stream.
-#[non_exhaustive]
 pub struct Checksum(u64, Box<Context>);
 
 impl Manifest {

@@ -31,7 +31,6 @@ const RECENT_STATES: usize = 100;
 
 /// The settings and the facts about the swarm that retention depends on.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Policy {
     /// How far back a restore must be possible.
     pub retention: Duration,
@@ -49,7 +48,6 @@ pub struct Policy {
 
 /// What to do about blobs, after a state was uploaded.
 #[derive(Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct BlobChanges {
     /// The blobs to delete.
     pub delete: Vec<Blob>,

@@ -12,7 +12,6 @@ const HEADER_BYTES_MAX: u64 = 32 << 20;
 
 /// What a client needs to know about a state without decoding it.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StateHeader {
     /// The key of the file that follows.
     pub key: String,
@@ -30,15 +29,12 @@ pub struct StateHeader {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<BTreeSet<Digest>>,
     /// For each moved volume, the nodes that it has left, each with the one that has its data.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub moves: BTreeMap<String, BTreeMap<Id<Node>, Id<Node>>>,
     /// Those of `volumes` that were earlier copies, which tasks had left behind.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub earlier: BTreeSet<(String, Id<Node>)>,
     /// Those of `volumes` that only a scale-down or a removed service had left.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub leftovers: BTreeSet<(String, Id<Node>)>,
     /// Each volume that was not backed up, with its node and the reason, for people.
@@ -48,7 +44,6 @@ pub struct StateHeader {
 
 /// An image whose blobs are in the set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StateImage {
     /// The digest of its manifest.
     pub digest: Digest,

@@ -10,7 +10,6 @@ use skep_api::{Id, Node, StoreHome};
 
 /// What is asked of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Wanted {
     /// It belongs in the group.
     Replicated,

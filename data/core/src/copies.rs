@@ -15,7 +15,6 @@ const GRACE: Duration = Duration::from_secs(1);
 
 /// The log position that an up-to-date member has reached, as the leader of one term sees it.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Watermark {
     required: u64,
     /// The position that is required next, and when a majority had it.

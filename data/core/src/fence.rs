@@ -13,7 +13,6 @@ use skep_api::{Id, StoreRecord};
 
 /// The state of the job that sends a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Job {
     /// The managers' leader may be about to commit its move.
     Running,
@@ -23,7 +22,6 @@ pub enum Job {
 
 /// What a home does with a store that managers list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Step {
     /// Accept calls.
     Serve,

@@ -24,7 +24,6 @@ pub mod conversion;
 pub mod copies;
 pub mod fence;
 mod inventory;
-#[doc(hidden)]
 pub mod lineage;
 pub mod member;
 pub mod membership;
@@ -32,7 +31,6 @@ pub mod placement;
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
 pub mod recovery;
-#[doc(hidden)]
 pub mod writer;
 
 pub use self::inventory::{IdentityFile, Inventory};

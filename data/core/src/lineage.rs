@@ -28,7 +28,6 @@ use crate::planted::DataBug;
 
 /// A snapshot, and the number of its logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Point {
     /// The snapshot's place in its set.
     pub ordinal: u64,
@@ -41,7 +40,6 @@ pub struct Point {
 /// What a node knows about the past of its data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Origin {
     /// It keeps no receipt: the store is replicated, or the disk is full.
     Untracked,
@@ -61,7 +59,6 @@ pub enum Origin {
 
 /// What the swarm's state says about the data, compared with that of the newest backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Relation {
     /// It is the same store or volume.
     Same,
@@ -77,7 +74,6 @@ pub enum Relation {
 
 /// The newest backup.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Head {
     /// How far it reaches.
     pub point: Point,
@@ -91,7 +87,6 @@ pub struct Head {
 
 /// Why a branch began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Cause {
     /// The receipt is older than the backup.
     Reverted,
@@ -107,7 +102,6 @@ pub enum Cause {
 
 /// The end of a history that later backups do not continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Branch {
     /// The ordinal of the last snapshot before it.
     pub after: u64,
@@ -117,7 +111,6 @@ pub struct Branch {
 
 /// What is known about a snapshot with its logs.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Backup {
     /// Its place in its set.
     pub ordinal: u64,
@@ -129,7 +122,6 @@ pub struct Backup {
 
 /// What a restore does with the backup that it has found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Choice {
     /// It uses it.
     Use,

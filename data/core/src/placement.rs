@@ -27,7 +27,6 @@ use crate::refused;
 
 /// Where the data comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Source {
     /// The store starts empty.
     Empty,
@@ -62,7 +61,6 @@ pub enum Step {
 
 /// A placement in progress.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Placement {
     /// Where the data comes from.
     pub source: Source,

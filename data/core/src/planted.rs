@@ -4,7 +4,6 @@ use std::cell::Cell;
 
 /// A bug that can be planted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DataBug {
     /// The old home of a moving store writes no fence.
     SkipsFence,
@@ -19,10 +18,8 @@ pub enum DataBug {
     /// After a restore, a first use does not wait for the nodes' reports.
     SkipsSurvey,
     /// A disk that went back within a generation continues its backup.
-    #[doc(hidden)]
     IgnoresLogs,
     /// Retention deletes the last backup before a branch.
-    #[doc(hidden)]
     ExpiresPredecessor,
 }
 

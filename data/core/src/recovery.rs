@@ -17,7 +17,6 @@ use crate::refused;
 
 /// A node's copy of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Survivor {
     /// The node.
     pub node: Id<Node>,

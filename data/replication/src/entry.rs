@@ -21,7 +21,6 @@ pub(crate) const BATCH_ENTRIES_MAX: usize = 1 << OFFSET_BITS;
 
 /// One uninterrupted leadership. A term that has ended never resumes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub struct Term {
     /// Increases with each term. It is the log index at which the term began.
     pub number: u64,
@@ -38,7 +37,6 @@ impl Term {
 
 /// A committed entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Entry {
     /// Positive, increasing and the same on all members, but not consecutive.
     pub position: u64,

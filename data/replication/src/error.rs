@@ -6,7 +6,6 @@ use crate::ENTRY_BYTES_MAX;
 
 /// Why an operation on a group failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum GroupError {
     /// This member does not lead in the given term. Nothing was written.
     #[error("this node does not lead the replicated stores")]

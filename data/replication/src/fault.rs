@@ -20,7 +20,6 @@ const GAIN_BYTES_MIN: u64 = 2 << 20;
 
 /// Why a member could not take over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CopyFault {
     /// A part of its state is damaged, and has not been repaired yet.
     Damaged,

@@ -21,7 +21,6 @@ use crate::{GroupError, Leadership, Proposal, StateMachine, Stream, Term, Transp
 const INDEX_BITS: u32 = 40;
 
 /// A member's configuration.
-#[non_exhaustive]
 pub struct GroupConfig {
     pub(crate) dir: PathBuf,
     pub(crate) group_id: u128,
@@ -55,7 +54,6 @@ impl GroupConfig {
 
 /// What a member knows about its group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Status {
     /// Its own ID.
     pub id: u64,
@@ -73,7 +71,6 @@ pub struct Status {
 
 /// One member of a group, as another sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemberStatus {
     /// Its ID.
     pub id: u64,
@@ -95,7 +92,6 @@ pub struct MemberStatus {
 
 /// The local member of a group. Cheap to clone. It stops when the last clone is dropped.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Group {
     pub(crate) member: Arc<Member>,
     /// Cancelled when the member no longer uses its directory.

@@ -21,7 +21,6 @@ pub trait Transport: Send + Sync + 'static {
 
 /// The disk space that a snapshot may use.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct SnapshotSpace {
     /// What must stay free.
     pub reserve_bytes: u64,

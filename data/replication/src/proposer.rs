@@ -48,7 +48,6 @@ const RETRY_AFTER: Duration = Duration::from_millis(20);
 
 /// The current leadership, as a member sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Leadership {
     /// The leader's address, while its heartbeats arrive.
     pub leader: Option<String>,
@@ -59,7 +58,6 @@ pub struct Leadership {
 /// Resolves to an entry's position once it is committed and applied locally, or to
 /// [`GroupError::Unknown`]. Dropping it does not withdraw the entry.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Proposal(oneshot::Receiver<u64>);
 
 impl Future for Proposal {

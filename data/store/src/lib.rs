@@ -76,7 +76,6 @@ mod store;
 mod tests;
 mod transfer;
 
-#[doc(hidden)]
 pub use backup::lineage::record_empty_volume;
 pub use home::confined::serve_confined;
 pub use home::directory::stores_on_disk;

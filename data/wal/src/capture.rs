@@ -33,7 +33,6 @@ pub struct FollowerId(u64);
 
 /// The state that a new follower's copy has.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub enum Start<'a> {
     /// None: its first round is a snapshot.
     Empty,
@@ -49,7 +48,6 @@ pub struct Mark(pub(crate) [FileMark; 2]);
 
 /// A state of the store.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Progress {
     /// The number of transactions since the capture was opened.
     pub position: u64,
@@ -106,13 +104,11 @@ impl Capture {
     }
 
     /// Checks every page that is read from a database file from now on.
-    #[doc(hidden)]
     pub fn check_pages(&mut self, check: PageCheck) {
         self.sources.iter_mut().for_each(|source| source.check = Some(check));
     }
 
     /// The first page that has failed that check for a follower. Its last segment may have it.
-    #[doc(hidden)]
     pub fn damage(&self, id: FollowerId) -> Option<(StoreFile, u32)> {
         self.followers.get(&id)?.damage
     }

@@ -13,7 +13,6 @@ use crate::invalid;
 
 /// One of the two databases of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum StoreFile {
     /// The key-value data.
     KeyValue,

@@ -31,7 +31,6 @@ const SPOOL_FILE: &str = "round";
 
 /// The place of an object in a store's history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ObjectHeader {
     store: Id<StoreRecord>,
     /// When the generation began.
@@ -44,7 +43,6 @@ pub struct ObjectHeader {
 
 /// Why a store was not rebuilt.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RebuildError {
     /// The snapshot is newer than the requested time.
     #[error("the backup's earliest state is that of {earliest}")]

@@ -35,7 +35,6 @@ pub use self::capture::{Capture, FollowerId, Mark, Progress, Snapshot, Start};
 pub use self::files::{StoreFile, StoreFiles};
 pub use self::history::{ObjectHeader, RebuildError, encode_commit_time, rebuild};
 pub use self::segment::{End, Segment};
-#[doc(hidden)]
 pub use self::source::PageCheck;
 pub use self::writer::Writer;
 

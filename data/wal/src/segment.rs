@@ -35,7 +35,6 @@ pub struct Segment {
 
 /// What follows a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum End {
     /// More segments of the same round.
     More,

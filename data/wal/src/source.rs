@@ -29,7 +29,6 @@ const LOCK_PAGE_BYTES_MAX: u64 = 65536;
 const ATTEMPTS_MAX: usize = 3;
 
 /// Returns the first damaged one of the pages that were read from the database file at a path.
-#[doc(hidden)]
 pub type PageCheck = fn(&Path, &[(u32, &[u8])]) -> io::Result<Option<u32>>;
 
 pub(crate) struct Source {

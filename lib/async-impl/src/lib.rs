@@ -3,7 +3,6 @@
 //! `#[async_trait]` gives each method `where` clauses with lifetimes. Under those, rustc does not cache whether a type
 //! is `Send`, and walks all types that a future can reach again for each of its values. For a future that reaches a
 //! whole manager or worker, that takes many seconds. Here, each body is boxed in a function without such clauses.
-#![doc(hidden)]
 
 use proc_macro::TokenStream;
 use quote::{format_ident, quote};

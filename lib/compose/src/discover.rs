@@ -35,7 +35,6 @@ pub fn files(
 }
 
 /// Whether a directory has a compose file with a standard name.
-#[doc(hidden)]
 pub fn has_standard_file(dir: &str, read_file: &dyn ReadFile) -> bool {
     FILES.iter().any(|name| read_file.has_entry(&path::absolute(dir, name)))
 }

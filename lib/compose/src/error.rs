@@ -88,7 +88,6 @@ impl ComposeError {
     }
 
     /// The keys that lead to the fault, from the root of the file.
-    #[doc(hidden)]
     pub fn path(&self) -> &[String] {
         &self.path
     }

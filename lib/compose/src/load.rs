@@ -81,7 +81,6 @@ pub trait ReadFile {
     fn read(&self, path: &str) -> io::Result<Vec<u8>>;
 
     /// Whether anything has this path, even if it cannot be read.
-    #[doc(hidden)]
     fn has_entry(&self, path: &str) -> bool {
         let absent = [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory];
         !self.read(path).is_err_and(|error| absent.contains(&error.kind()))

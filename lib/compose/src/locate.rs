@@ -32,7 +32,6 @@ pub fn locate_refusal(
 }
 
 /// Adds the line of the setting at `path` to the hint.
-#[doc(hidden)]
 pub fn locate_at(refusal: Error, path: &[String], files: &[SourceFile<'_>]) -> Error {
     let hint = refusal.hint.as_deref().map(Into::into);
     let error = ComposeError { hint, ..ComposeError::new("").at(path) };
@@ -41,7 +40,6 @@ pub fn locate_at(refusal: Error, path: &[String], files: &[SourceFile<'_>]) -> E
 
 /// Whether the last of the `files` with this key of a service sets it to `[]` or `""`. A project
 /// cannot tell that from a missing key.
-#[doc(hidden)]
 pub fn is_cleared(service: &str, key: &str, files: &[SourceFile<'_>]) -> bool {
     let path = ["services", service, key].map(str::to_owned);
     let last = files.iter().rev().filter(|file| file.text.contains(key)).find_map(|file| {
@@ -66,7 +64,6 @@ fn locate(error: ComposeError, files: &[SourceFile<'_>]) -> ComposeError {
 }
 
 /// The path of the object that a refusal names, and of the key in it.
-#[doc(hidden)]
 pub fn refusal_path(message: &str, stack: &str, project: &Project) -> Option<Vec<String>> {
     let path = |parts: &[&str]| parts.iter().map(|part| (*part).to_owned()).collect::<Vec<_>>();
     match Subject::of(message)? {
@@ -85,7 +82,6 @@ pub fn refusal_path(message: &str, stack: &str, project: &Project) -> Option<Vec
                 name.strip_prefix(stack).and_then(|key| key.strip_prefix('_')).unwrap_or(name);
             Some([path(&[&format!("{kind}s"), key]), path(keys.as_slice())].concat())
         }
-        _ => None,
     }
 }
 

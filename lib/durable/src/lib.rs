@@ -72,7 +72,6 @@ pub fn sync_file(file: &File) -> io::Result<()> {
 
 /// The new content of a file. Dropping it without [`Self::commit`] keeps the old content.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Replacement {
     file: File,
     path: PathBuf,

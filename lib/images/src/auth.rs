@@ -49,7 +49,6 @@ pub enum Auth {
 
 /// The credentials that a Docker config file or its helper has for a registry.
 #[derive(Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StoredCredentials {
     /// [`Auth::FromConfig`] if there are none.
     pub auth: Auth,

@@ -264,7 +264,6 @@ impl Finished {
 }
 
 /// The digest of bytes in memory.
-#[doc(hidden)]
 pub fn digest_of(bytes: &[u8]) -> Digest {
     let mut hasher = Context::new(&SHA256);
     hasher.update(bytes);

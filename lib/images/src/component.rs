@@ -86,7 +86,6 @@ pub(crate) fn analyse(file: &mut (impl Read + Seek)) -> Result<Findings, Analysi
 }
 
 /// The imports and exports of a component or module, whether or not it can run.
-#[doc(hidden)]
 pub fn interfaces_of(bytes: &[u8]) -> Option<(Vec<String>, Vec<String>)> {
     let mut file = std::io::Cursor::new(bytes);
     let form = check_header(&mut file).ok()?;

@@ -32,7 +32,6 @@ const REDIRECTS_MAX: usize = 10;
 /// How an HTTP client differs from the default, which trusts the system's roots, uses the
 /// environment's proxies, follows no redirect and has no timeout.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct HttpOptions {
     /// Replaces the system's roots.
     pub tls: Option<ClientConfig>,
@@ -51,7 +50,6 @@ pub struct HttpOptions {
 /// The redirects that a client follows. One that follows any refuses plain HTTP, where reqwest would
 /// pass on the proxy's password.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Redirects {
     /// The redirect is the response.
     #[default]
@@ -64,7 +62,6 @@ pub enum Redirects {
 
 /// The certificate authorities that a client trusts.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub enum Roots<'a> {
     /// The system's, or those that `SSL_CERT_FILE` and `SSL_CERT_DIR` name. Reading them blocks.
     System,

@@ -38,9 +38,7 @@ mod released;
 mod store;
 
 pub use auth::{Auth, CredentialHelper, StoredCredentials, default_docker_config};
-#[doc(hidden)]
 pub use blobs::digest_of;
-#[doc(hidden)]
 pub use component::interfaces_of;
 pub use error::{ImageError, NotRunnable};
 pub use files::{FilesSource, SourceFiles, pack_files};
@@ -54,5 +52,4 @@ pub use store::{
     Pieces, Prune, Pruned, Removed, Requirements, Resolution, Resolved, RunnableImage,
     RunnablePart, Saved, SourceImage, Tidy,
 };
-#[doc(hidden)]
 pub use store::{Composition, ImageInterpreters, UpcomingInterpreter, installed_interpreter};

@@ -12,7 +12,6 @@ use crate::ImageError;
 
 /// The proxy settings of the daemon's environment.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Proxies {
     http: Option<Result<Url, String>>,
     https: Option<Result<Url, String>>,

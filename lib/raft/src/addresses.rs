@@ -10,7 +10,6 @@ use tokio::sync::watch;
 
 /// The addresses that members announced, this one included, by Raft ID.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Addresses(watch::Sender<BTreeMap<u64, String>>);
 
 impl Addresses {

@@ -24,7 +24,6 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why a disk stores nothing at present.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DiskFault {
     /// `None` for any other I/O error.
     pub condition: Option<NodeCondition>,
@@ -75,7 +74,6 @@ impl fmt::Display for DiskFault {
 
 /// Tracks a member's disk operations. It has no timer and does no I/O of its own.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct DiskMonitor {
     state: Mutex<State>,
     became_busy: Notify,
@@ -100,7 +98,6 @@ enum Status {
 /// An operation that is in progress, or is being retried. Dropping it ends the operation.
 #[derive(Debug)]
 #[must_use = "the operation ends when this is dropped"]
-#[non_exhaustive]
 pub struct DiskOperation<'a> {
     monitor: &'a DiskMonitor,
     key: u64,

@@ -43,7 +43,6 @@ pub trait ProgressStore: Clone + Send + Sync + 'static {
 
 /// A member's response to a ping.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct PingReply {
     /// The part that every release sends.
     pub response: pb::PingResponse,
@@ -60,7 +59,6 @@ impl PingReply {
 
 /// Why a member stops participating permanently.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Failure {
     /// Its disk is older than its peers remember.
     RolledBack,

@@ -31,7 +31,6 @@ const ELECTION_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The state of all peers, and the last contact with a leader.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct PeerState(Mutex<State>);
 
 #[derive(Debug)]

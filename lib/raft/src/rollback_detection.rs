@@ -15,7 +15,6 @@ use crate::{LogId, Vote};
 
 /// A member's durable vote and last log ID.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Progress {
     /// The vote.
     pub vote: Vote,

@@ -9,7 +9,6 @@ use skep_api::essential_task;
 
 /// tokio, with every task wrapped in [`essential_task`].
 #[derive(Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AbortingRuntime;
 
 impl AsyncRuntime for AbortingRuntime {

@@ -22,7 +22,6 @@ use crate::{
 const MAJORITY_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// One member of a Raft group, apart from its storage and transport.
-#[non_exhaustive]
 pub struct Shell<C: RaftTypes> {
     /// Its Raft ID.
     pub id: u64,
@@ -57,7 +56,6 @@ pub struct Shell<C: RaftTypes> {
 
 /// The current leadership, as a member sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Leadership {
     /// The leader, while its heartbeats arrive.
     pub leader: Option<Leader>,
@@ -68,7 +66,6 @@ pub struct Leadership {
 
 /// The leader of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Leader {
     /// Its Raft ID.
     pub id: u64,
@@ -78,7 +75,6 @@ pub struct Leader {
 
 /// Why a read or a membership change failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LeaderError {
     /// This member is not the leader, or has no quorum. Nothing was written.
     #[error("this member is not the leader")]

@@ -6,7 +6,6 @@ mod verifier;
 
 use rustls::crypto::CryptoProvider;
 
-#[doc(hidden)]
 pub use self::{
     anchors::{Anchors, Peer},
     verifier::Verifier,

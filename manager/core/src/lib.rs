@@ -37,23 +37,19 @@ pub use query::capabilities::{excluded_imports_warning, note_interfaces, usable_
 pub use query::depends_on::unmet_dependencies;
 pub use query::devices::device_warnings;
 pub use query::dirty::Dirty;
-#[doc(hidden)]
 pub use query::in_shell::{
     admit_shell_use, has_entry_script, health_script_warning, runs_in_shell,
 };
 pub use query::live::live_images;
-#[doc(hidden)]
 pub use query::needs::{Dependent, Needs, Provider, Removal, Resource};
 pub use query::node_labels::node_label_warning;
 pub use query::outdated::is_up_to_date;
 pub use query::rollout::failed_requests::RequestTally;
 pub use query::secrets::current_version::rotation_warnings;
-#[doc(hidden)]
 pub use query::standing::run_totals;
 pub use query::targets::resuming::admit_resuming_report;
 pub use query::targets::state::{DeviceProgress, DeviceState, device_states};
 pub use query::targets::{HoldReason, Target, target};
-#[doc(hidden)]
 pub use query::volumes::CopyStatus;
 pub use report::assign::{
     Advance, AssignedItem, Assigner, AssignmentSet, ItemChange, assignments, diff, grant,
@@ -61,7 +57,6 @@ pub use report::assign::{
 };
 pub use report::events::{Told, tell};
 pub use report::explain::{Explanation, explain_service, explain_task};
-#[doc(hidden)]
 pub use report::problems;
 pub use report::status::rollout::{RolloutFailure, RolloutStatus, RolloutVersion, rollout_status};
 pub use report::status::routes::{RouteStatus, route_statuses, route_warnings};
@@ -76,20 +71,14 @@ pub use state::{
     HeldVolume, KeptSpec, Key, Object, PrunedService, ReadmissionApproval, RecordError,
     RestoreError, Snapshot, Store, StoreCopy, TaskEvent, TaskHappened, View, name_some,
 };
-#[doc(hidden)]
 pub use write::admit::blobs::place_blobs;
-#[doc(hidden)]
 pub use write::admit::docker_api::admit_docker_api;
-#[doc(hidden)]
 pub use write::admit::external::bind_external;
-#[doc(hidden)]
 pub use write::admit::node_runs::admit_node_runs;
 pub use write::admit::pin::{PinOutcome, admit_pin_node, admit_unpin_node};
 pub use write::admit::rollout::{Promotion, admit_promote_rollout, note_rollouts};
-#[doc(hidden)]
 pub use write::admit::update_guard::window_notices;
 pub use write::admit::update_guard::{admit_readiness_report, admit_update_now};
-#[doc(hidden)]
 pub use write::admit::upstreams::admit_upstreams;
 pub use write::admit::{
     Action, Admitted, Content, Force, NextRoot, Prune, REPLICAS_MAX, RollbackStep, SWARM_PORTS,
@@ -104,7 +93,6 @@ pub use write::admit::{
     admit_workload, closed_ports, missing_imports_warning, note_action, note_deed,
     note_scoped_deed, refuse_predefined, unapplied_network_changes,
 };
-#[doc(hidden)]
 pub use write::admit::{
     AttachTarget, StreamRequest, StreamTarget, admit_attach, admit_task_stream, check_exec,
     wake_for_stream,
@@ -121,10 +109,8 @@ pub use write::decide::{
     root_digest, rotation_progress, schedule_status, start_at, unseated, waits_for, wake_at,
 };
 pub use write::losses::removal_warnings;
-#[doc(hidden)]
 pub use write::losses::{Occasion, losses};
 pub use write::revise::REVISIONS_MAX;
-#[doc(hidden)]
 pub use write::revision;
 pub use write::rollback_workload::note_rollback_workloads;
 pub use write::routes::admit_routes;
@@ -140,10 +126,8 @@ pub use write::tenancy::{
 };
 pub use write::tenant_data::{admit_tenant_image, pinned_digest};
 pub use write::triggers::note_triggers;
-#[doc(hidden)]
 pub use write::volumes::moves as volume_moves;
 pub use write::volumes::{admit_abandon, admit_volume_report, admit_volumes, volume_warnings};
-#[doc(hidden)]
 pub use write::volumes::{foreign_volumes, note_orderly_stop};
 pub use write::{backup, calendar, certificates, editing, enrolment, hosting, replication};
 

@@ -221,8 +221,7 @@ async fn rejection(order: &mut Order) -> Option<String> {
 }
 
 fn classify(error: &BoxError) -> Failure {
-    let mut failure = Failure::default();
-    failure.message = format!("ACME: {error}");
+    let mut failure = Failure { message: format!("ACME: {error}"), ..Default::default() };
     if let Some(cause) = std::iter::successors(error.source(), |error| error.source()).last() {
         failure.message += &format!(": {cause}");
     }

@@ -73,10 +73,8 @@ fn self_sign(mut params: CertificateParams, key: &KeyPair) -> Result<LocalCa> {
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     // Browsers refuse two certificates with the same issuer and serial number.
     params.serial_number = Some(random::<16>().map_err(internal)?.to_vec().into());
-    let mut ca = LocalCa::default();
-    ca.certificate = params.self_signed(key).map_err(internal)?.pem();
-    ca.key = KeyText(key.serialize_pem());
-    Ok(ca)
+    let certificate = params.self_signed(key).map_err(internal)?.pem();
+    Ok(LocalCa { certificate, key: KeyText(key.serialize_pem()),  })
 }
 
 /// A certificate with a new key for each host.

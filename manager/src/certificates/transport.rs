@@ -51,10 +51,12 @@ impl Transport {
         // instant-acme panics on a directory URL that does not parse.
         settings.directory.parse::<http::Uri>()?;
         let directory: reqwest::Url = settings.directory.parse()?;
-        let mut options = HttpOptions::default();
-        options.tls = Some(tls);
-        options.timeout = Some(REQUEST_MAX);
-        options.redirects = Redirects::Anywhere;
+        let mut options = HttpOptions {
+            tls: Some(tls),
+            timeout: Some(REQUEST_MAX),
+            redirects: Redirects::Anywhere,
+            ..Default::default()
+        };
         let anonymous = options.client(&directory)?;
         options.redirects = Redirects::WithinOrigin;
         Ok(Self { anonymous, signed: options.client(&directory)? })
@@ -169,9 +171,11 @@ mod tests {
     #[tokio::test]
     async fn a_failed_request_does_not_quote_its_url() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut settings = AcmeSettings::default();
-        settings.directory = format!("https://{}/acme/t0ken", listener.local_addr().unwrap());
-        settings.ca = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
+        let settings = AcmeSettings {
+            directory: format!("https://{}/acme/t0ken", listener.local_addr().unwrap()),
+            ca: rcgen::generate_simple_self_signed([]).unwrap().cert.pem(),
+            ..Default::default()
+        };
         std::thread::spawn(move || drop(listener.accept()));
         let request = Request::get(&settings.directory).body(BodyWrapper::default()).unwrap();
         let error = Transport::new(&settings).unwrap().send(request).await.err().unwrap();

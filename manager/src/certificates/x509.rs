@@ -59,10 +59,12 @@ pub(super) fn read(
         _ => "the key is not RSA (2048 to 4096 bits), P-256, P-384 or Ed25519",
     })?;
     let issuer = leaf.issuer().iter_common_name().find_map(|name| name.as_str().ok());
-    let mut certificate = RouteCertificate::default();
-    certificate.issuer = excerpt(issuer.unwrap_or_default());
-    certificate.not_before = leaf.validity().not_before.timestamp().try_into().unwrap_or(0);
-    certificate.not_after = leaf.validity().not_after.timestamp().try_into().unwrap_or(0);
+    let mut certificate = RouteCertificate {
+        issuer: excerpt(issuer.unwrap_or_default()),
+        not_before: leaf.validity().not_before.timestamp().try_into().unwrap_or(0),
+        not_after: leaf.validity().not_after.timestamp().try_into().unwrap_or(0),
+        ..Default::default()
+    };
     (certificate.host, certificate.source, certificate.pem) = (host.to_owned(), source, pem);
     Ok(certificate)
 }

@@ -216,8 +216,10 @@ impl Data {
     }
 
     fn of_store(view: &View, name: &str, record: StoreRecord, node: Id<Node>) -> Result<Self> {
-        let mut provenance = Provenance::default();
-        provenance.created = view.record_meta::<StoreRecord>(name).map(|it| it.created_at);
+        let mut provenance = Provenance {
+            created: view.record_meta::<StoreRecord>(name).map(|it| it.created_at),
+            ..Default::default()
+        };
         let group = replication::group(view).filter(|_| record.home() == StoreHome::Group);
         (provenance.group, provenance.host) = (group.map(|it| it.id), host(view, node));
         let owner = view.tenant_of_stack(StoreName::parse(name)?.stack()).map(|it| it.id.clone());

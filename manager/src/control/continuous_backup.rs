@@ -186,9 +186,11 @@ impl BackupService {
                 || view.node(own).is_some_and(|node| node.status.state == NodeState::Ready)
         };
         self.wait_for(is_ready, "this node has not become ready").await?;
-        let mut request = backup::Request::default();
-        request.replacements = asked.replacements;
-        request.abandon = asked.abandon;
+        let mut request = backup::Request {
+            replacements: asked.replacements,
+            abandon: asked.abandon,
+            ..Default::default()
+        };
         (request.place, request.release) = (asked.place, asked.release);
         self.control.0.write(|view, _| Ok((backup::advance(view, &request)?, ()))).await?;
         let Some(progress) = backup::progress(&self.control.view()) else {
@@ -464,8 +466,10 @@ fn destination(
     }
     let description = &view.find_node(&node.to_string())?.description;
     intent.check(&description.hostname, description.level)?;
-    let mut grant = skep_api::StorageGrant::default();
-    grant.replaces_files = intent == VolumeIntent::Replace;
+    let mut grant = skep_api::StorageGrant {
+        replaces_files: intent == VolumeIntent::Replace,
+        ..Default::default()
+    };
     if let Some(held) = view.held_volume(name, node).or(view.missing_volume(name, node).cloned()) {
         let owner = view.tenants().find(|tenant| held.tenant.as_ref() == Some(&tenant.id));
         grant.tenant = owner.map(|tenant| tenant.storage());

@@ -24,11 +24,13 @@ impl Control {
                 .hint("omit `--expires` for no limit"));
         }
         let date = self.0.group.reader().date();
-        let mut terms = TokenTerms::default();
-        terms.labels = request.labels;
-        terms.expires_at = request.lifetime_ns.map(|nanos| date.after(Duration::from_nanos(nanos)));
-        terms.uses_max = request.uses_max;
-        terms.needs_approval = request.needs_approval;
+        let terms = TokenTerms {
+            labels: request.labels,
+            expires_at: request.lifetime_ns.map(|nanos| date.after(Duration::from_nanos(nanos))),
+            uses_max: request.uses_max,
+            needs_approval: request.needs_approval,
+            
+        };
         let (name, secret) = (request.name, fresh::<SECRET_LEN>()?);
         let token =
             self.0.write(|view, _| create_token(view, &name, terms.clone(), secret.clone()));

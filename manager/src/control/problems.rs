@@ -165,8 +165,10 @@ impl Inner {
         let view = self.group.reader().view();
         let is_visible = |problem: &Problem| problem.is_visible(&view, self.stack.as_deref());
         let rows = notifier.problems().into_iter().filter(is_visible).map(|problem| {
-            let mut shown = pb::Problem::default();
-            shown.since_ns = view.date_of_past(problem.since).as_nanos();
+            let mut shown = pb::Problem {
+                since_ns: view.date_of_past(problem.since).as_nanos(),
+                ..Default::default()
+            };
             (shown.id, shown.kind, shown.object) = (problem.id, problem.kind, problem.object);
             (shown.stack, shown.cause) = (problem.stack, problem.cause);
             shown.command = problem.command;
@@ -181,14 +183,16 @@ impl Inner {
     ) -> Result<pb::ReportFaultsResponse> {
         let (node, report) = (crate::logs::node(&request)?, request.get_ref());
         let tasks = |ids: &[String]| ids.iter().filter_map(|id| id.parse().ok()).collect();
-        let mut faults = NodeFaults::default();
-        faults.failing_requests = tasks(&report.failing_requests);
-        faults.failing_triggers = tasks(&report.failing_triggers);
-        faults.unreachable_routes = tasks(&report.unreachable_routes);
-        faults.unreachable_ports = tasks(&report.unreachable_ports);
-        faults.unusable_checks = tasks(&report.unusable_checks);
-        faults.written_layers = tasks(&report.written_layers);
-        faults.baseline_tasks = tasks(&report.baseline_tasks);
+        let mut faults = NodeFaults {
+            failing_requests: tasks(&report.failing_requests),
+            failing_triggers: tasks(&report.failing_triggers),
+            unreachable_routes: tasks(&report.unreachable_routes),
+            unreachable_ports: tasks(&report.unreachable_ports),
+            unusable_checks: tasks(&report.unusable_checks),
+            written_layers: tasks(&report.written_layers),
+            baseline_tasks: tasks(&report.baseline_tasks),
+            ..Default::default()
+        };
         faults.failing_devices.clone_from(&report.failing_devices);
         faults.full_stores = report.full_stores.iter().filter_map(|id| id.parse().ok()).collect();
         let change = faults.admit(&self.group.reader().view(), node)?;

@@ -143,11 +143,15 @@ impl Inner {
             Some(visitor) => invitation.is_empty() || visitor.invitation == invitation,
             None => invitation.is_empty() && self.stack.is_some(),
         };
-        let mut response = pb::ListVisitorsResponse::default();
-        response.now_ns = date.as_nanos();
-        response.visitors =
-            view.tenants().filter(is_wanted).map(|it| visitor_row(&view, it, date)).collect();
-        response
+        pb::ListVisitorsResponse {
+            now_ns: date.as_nanos(),
+            visitors: view
+                .tenants()
+                .filter(is_wanted)
+                .map(|it| visitor_row(&view, it, date))
+                .collect(),
+            
+        }
     }
 
     async fn get_project(&self, name: &pb::ProjectVersionName) -> Result<pb::Project> {
@@ -166,10 +170,12 @@ impl Inner {
         };
         spec.task.component.registry_auth = None;
         let configs = spec.task.component.configs.iter().filter_map(|it| view.config(it.id));
-        let mut project = pb::Project::default();
-        project.configs = configs.map(|config| (&config.spec).into()).collect();
-        project.spec = Some((&spec).into());
-        project.sources = Some(sources);
+        let project = pb::Project {
+            configs: configs.map(|config| (&config.spec).into()).collect(),
+            spec: Some((&spec).into()),
+            sources: Some(sources),
+            
+        };
         Ok(project)
     }
 

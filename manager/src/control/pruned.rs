@@ -35,7 +35,6 @@ pub(super) fn list(view: &View, stack: &str) -> Result<Vec<(Service, Time)>> {
 
 impl Manager {
     /// The images that no prune may remove, by name or digest.
-    #[doc(hidden)]
     pub fn images_with_dependents(&self) -> Vec<String> {
         let view = self.view();
         view.images_with_dependents().into_iter().chain(images(&view)).collect()

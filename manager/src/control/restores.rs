@@ -116,9 +116,11 @@ impl pb::restores_server::Restores for BackupService {
 }
 
 fn status(view: &View, stack: &str, attempt: u64) -> Result<pb::RestoreStatus> {
-    let mut status = pb::RestoreStatus::default();
-    status.is_supported = view.level() >= STACK_RESTORE_LEVEL;
-    status.recipient = BackupSettings::of(view).map(|it| it.recipient.clone()).unwrap_or_default();
+    let mut status = pb::RestoreStatus {
+        is_supported: view.level() >= STACK_RESTORE_LEVEL,
+        recipient: BackupSettings::of(view).map(|it| it.recipient.clone()).unwrap_or_default(),
+        ..Default::default()
+    };
     let restore = match attempt {
         0 => view.get::<StackRestore>(stack),
         _ => Some(StackRestore::of_attempt(view, stack, attempt)?),
@@ -134,12 +136,14 @@ fn status(view: &View, stack: &str, attempt: u64) -> Result<pb::RestoreStatus> {
 fn contents(request: &pb::RestoreStackRequest) -> Result<(pb::DeployStackRequest, RestoredData)> {
     let saved = request.stack.clone().unwrap_or_default();
     let deploy = saved.deploy.ok_or_else(|| Error::invalid("the request has no stack"))?;
-    let mut data = RestoredData::default();
-    data.keeps_data = request.keeps_data;
-    data.runs = serde_json::from_slice(&saved.runs).map_err(|error| {
-        Error::invalid(format!("invalid runs of the stack's jobs: {error}"))
-            .hint("use a client of the managers' release")
-    })?;
+    let mut data = RestoredData {
+        keeps_data: request.keeps_data,
+        runs: serde_json::from_slice(&saved.runs).map_err(|error| {
+            Error::invalid(format!("invalid runs of the stack's jobs: {error}"))
+                .hint("use a client of the managers' release")
+        })?,
+        ..Default::default()
+    };
     for volume in &request.volumes {
         let invalid = |_| Error::invalid(format!("invalid node ID `{}`", excerpt(&volume.node)));
         let node = volume.node.parse().map_err(invalid)?;

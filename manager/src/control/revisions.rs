@@ -100,8 +100,10 @@ impl Inner {
         let view = self.view();
         let history = History::of(&view, stack, &pruned_in(&view));
         let entries = Vec::from_iter(history.entries());
-        let mut response = pb::ListRevisionsResponse::default();
-        response.is_stored = view.level() >= REVISIONS_LEVEL;
+        let mut response = pb::ListRevisionsResponse {
+            is_stored: view.level() >= REVISIONS_LEVEL,
+            ..Default::default()
+        };
         for (index, entry) in entries.iter().enumerate() {
             let mut row = row(&history, entry, entries.get(index + 1).copied());
             row.at_ns = view.date_of_past(entry.at).as_nanos();
@@ -203,9 +205,11 @@ impl Inner {
         let images = self.fetch_restored_images(rollback).await?;
         self.write(|view, ids| {
             let (_, pins) = draft(view, ids)?;
-            let mut response = pb::PinNodeResponse::default();
-            response.services = pins.services;
-            response.warnings = [pins.warnings, images.clone()].concat();
+            let response = pb::PinNodeResponse {
+                services: pins.services,
+                warnings: [pins.warnings, images.clone()].concat(),
+                
+            };
             Ok((pins.changes, response))
         })
         .await
@@ -283,9 +287,12 @@ impl Inner {
         }
         let invalid = |_| Error::invalid(format!("`{}` is not a digest", excerpt(digest)));
         let (image, scope) = ((&**name, digest.parse().map_err(invalid)?), self.stack.as_deref());
-        let mut response = pb::RecordBuildResponse::default();
-        response.pinned =
-            self.write(|view, _| Ok(revision::admit_build(view, scope, stack, image))).await?;
+        let response = pb::RecordBuildResponse {
+            pinned: self
+                .write(|view, _| Ok(revision::admit_build(view, scope, stack, image)))
+                .await?,
+            
+        };
         Ok(response)
     }
 }

@@ -170,8 +170,8 @@ fn list(view: &View, nodes: &[String]) -> Result<pb::ListTargetsResponse> {
                 DeviceProgress::Running => Some(device.target.version),
                 _ => device.serving.map(|task| task.spec_version),
             };
-            let mut row = pb::NodeTarget::default();
-            row.node_id = device.node.id.to_string();
+            let mut row =
+                pb::NodeTarget { node_id: device.node.id.to_string(), ..Default::default() };
             row.hostname.clone_from(&device.node.description.hostname);
             row.service.clone_from(&service.spec.name);
             row.target = Some(shown(device.target.version));
@@ -187,8 +187,7 @@ fn list(view: &View, nodes: &[String]) -> Result<pb::ListTargetsResponse> {
 }
 
 fn version(view: &View, service: &Service, number: SpecVersion) -> pb::TargetVersion {
-    let mut shown = pb::TargetVersion::default();
-    shown.version = number.0;
+    let mut shown = pb::TargetVersion { version: number.0, ..Default::default() };
     if let Some(spec) = view.spec(service.id, number) {
         shown.revision = view.revision_of(service, spec).unwrap_or_default().to_owned();
         shown.image.clone_from(&spec.task.component.image);

@@ -132,18 +132,22 @@ fn request(
     put: &pb::PutTenantsRequest,
     change: &pb::TenantChange,
 ) -> Result<TenantRequest> {
-    let mut request = TenantRequest::default();
-    request.name = match find_tenant(view, &change.name) {
-        Ok(tenant) if put.update => tenant.name.clone(),
-        Ok(Tenant { name, .. }) => {
-            return Err(Error::new(
-                ErrorKind::AlreadyExists,
-                format!("tenant {name} already exists"),
-            )
-            .hint(format!("for a new token: skep access create --role operator --stack {name}")));
-        }
-        Err(_) if put.create => change.name.clone(),
-        Err(error) => return Err(error),
+    let mut request = TenantRequest {
+        name: match find_tenant(view, &change.name) {
+            Ok(tenant) if put.update => tenant.name.clone(),
+            Ok(Tenant { name, .. }) => {
+                return Err(Error::new(
+                    ErrorKind::AlreadyExists,
+                    format!("tenant {name} already exists"),
+                )
+                .hint(format!(
+                    "for a new token: skep access create --role operator --stack {name}"
+                )));
+            }
+            Err(_) if put.create => change.name.clone(),
+            Err(error) => return Err(error),
+        },
+        ..Default::default()
     };
     if !change.proof.is_empty() {
         request.proof = Some(hosting::proof(&change.proof)?);

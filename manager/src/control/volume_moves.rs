@@ -133,7 +133,6 @@ fn specs(services: Vec<pb::ServiceSpec>) -> Result<Vec<ServiceSpec>> {
 }
 
 /// The earlier copies on one node, or on all.
-#[doc(hidden)]
 pub fn earlier_copies(view: &View, node: Option<Id<Node>>) -> pb::EarlierCopies {
     let mut list = pb::EarlierCopies::default();
     for one in view.copy_statuses(node) {

@@ -36,8 +36,7 @@ impl WrittenFiles {
         let all = self.0.lock();
         let running = view.tasks_of(service).filter(|task| task.is_active());
         let rows = running.filter_map(|task| {
-            let mut row = pb::TaskFiles::default();
-            row.task = task.id.to_string();
+            let mut row = pb::TaskFiles { task: task.id.to_string(), ..Default::default() };
             row.paths.clone_from(all.get(&task.id)?);
             Some(row)
         });

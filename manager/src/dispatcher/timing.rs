@@ -26,10 +26,6 @@ pub struct Heartbeats {
     pub(crate) node: Id<Node>,
 }
 
-// Released as unwind safe, which parking_lot's locks do not imply.
-impl std::panic::UnwindSafe for Heartbeats {}
-impl std::panic::RefUnwindSafe for Heartbeats {}
-
 impl Heartbeats {
     /// How long the connection may go without such a response, at the node's current period.
     pub fn silence_max(&self) -> Duration {

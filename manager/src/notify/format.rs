@@ -188,8 +188,7 @@ mod tests {
         let mut problem = Problem::default();
         problem.kind = "job-failed".to_owned();
         problem.cause = "<!channel> & ``` @everyone *é*".to_owned();
-        let mut message = Message::default();
-        message.started = vec![problem; count];
+        let message = Message { started: vec![problem; count], ..Default::default() };
         let webhook = Webhook::new("w".to_owned(), kind, KeyText::default(), Duration::ZERO);
         let name = "n".repeat(40);
         payload(&Store::new().view(), (name.as_str(), &webhook), &message, Time::ZERO).body
@@ -213,9 +212,11 @@ mod tests {
             problem.kind = "job-failed".to_owned();
             problem
         };
-        let mut message = Message::default();
-        message.started = vec![problem("3", "web")];
-        message.resolved = vec![problem("1", "web"), problem("2", "db")];
+        let message = Message {
+            started: vec![problem("3", "web")],
+            resolved: vec![problem("1", "web"), problem("2", "db")],
+            ..Default::default()
+        };
         let text = lines(&Store::new().view(), &message, 1000, str::to_owned);
         let ends = Vec::from_iter(text.lines().filter(|line| line.starts_with("RESOLVED")));
         assert_eq!(ends, ["RESOLVED job-failed db"]);

@@ -54,7 +54,6 @@ pub(crate) struct Notifier {
 
 impl Manager {
     /// The swarm's alerting problems, oldest first. Only the leader knows all of them.
-    #[doc(hidden)]
     pub fn problems(&self) -> Vec<Problem> {
         self.notifier.problems().into_iter().filter(Problem::is_alerting).collect()
     }
@@ -107,9 +106,11 @@ impl Notifier {
 
     /// Sends a message without changes, or one heartbeat.
     pub(crate) async fn test(&self, name: &str, webhook: &Webhook) -> Result<(), Failure> {
-        let mut message = Message::default();
-        message.at = self.now();
-        message.open = self.problems().iter().filter(|it| webhook.covers(it)).count();
+        let message = Message {
+            at: self.now(),
+            open: self.problems().iter().filter(|it| webhook.covers(it)).count(),
+            ..Default::default()
+        };
         self.send(name, webhook, &message).await?;
         if !webhook.is_paused {
             self.tested.lock().insert(webhook.id.clone());

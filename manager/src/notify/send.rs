@@ -83,9 +83,7 @@ pub(super) async fn send(webhook: &Webhook, payload: Payload) -> std::result::Re
 }
 
 fn failure(reason: String) -> Failure {
-    let mut failure = Failure::default();
-    failure.reason = reason;
-    failure
+    Failure { reason, ..Default::default() }
 }
 
 /// Seconds, which may have a fraction, or a date.

@@ -66,8 +66,7 @@ fn written(world: &World) -> Vec<String> {
 /// Otherwise the leader's loop removes the oldest ones in the background.
 async fn keep_all_revisions(world: &World) {
     world.wait_for("the feature level", |view| view.level() == FEATURE_LEVEL).await;
-    let mut settings = SwarmSettings::default();
-    settings.revision_history_limit = Some(100);
+    let settings = SwarmSettings { revision_history_limit: Some(100), ..Default::default() };
     let change = world.manager.view().put_record(SwarmSettings::KEY, "", &settings);
     world.manager.group.propose(vec![change]).await.expect("stored");
 }

@@ -58,6 +58,30 @@ pub struct NodeConfig {
     pub image_cache_max: Bytes,
     /// Its highest supported feature level: [`Self::FEATURE_LEVEL`], except in upgrade tests.
     pub feature_level: u32,
+    /// The TCP ports of this machine that tasks may connect to.
+    pub allow_host_ports: Vec<u16>,
+    /// The serial ports that tasks may request.
+    pub serial_ports: Vec<skep_api::SerialPort>,
+    /// The I2C addresses, GPIO lines and SPI devices that tasks may request.
+    pub buses: Vec<skep_api::bus::BusOffer>,
+    /// The ports on which routes are served.
+    pub route_ports: skep_api::RoutePorts,
+    /// Where requests to routes are logged.
+    pub access_log: Option<skep_worker::AccessLog>,
+    /// Mirrors that are tried before their registry, each `[REGISTRY=]URL`.
+    pub registry_mirrors: Vec<String>,
+    /// How it joins a swarm.
+    pub join: JoinSettings,
+    /// The program that publishes ACME's DNS-01 challenges while this node is the leader.
+    pub acme_dns_hook: Option<PathBuf>,
+    /// The directory with the binaries of other releases; by default the one that the packages fill.
+    pub releases_dir: Option<PathBuf>,
+    /// Whether `exec` and port forwards are refused for the node's tasks.
+    pub no_exec: bool,
+    /// Whether interpreters start on baseline code, as on the node of `skep up`.
+    pub prefers_baseline_code: bool,
+    /// Whether a stack's tasks pass their files on to the next ones, as on the node of `skep up`.
+    pub keeps_files_of_stacks: bool,
 }
 
 impl NodeConfig {
@@ -76,45 +100,19 @@ impl NodeConfig {
     }
 }
 
-/// Settings that [`NodeConfig`], a released type, has no field for.
+/// How a node joins a swarm, and its addresses there.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
-pub struct NodeOptions {
-    /// The TCP ports of this machine that tasks may connect to.
-    pub allow_host_ports: Vec<u16>,
-    /// The serial ports that tasks may request.
-    pub serial_ports: Vec<skep_api::SerialPort>,
-    /// The I2C addresses, GPIO lines and SPI devices that tasks may request.
-    #[doc(hidden)]
-    pub buses: Vec<skep_api::bus::BusOffer>,
-    /// The ports on which routes are served.
-    pub route_ports: skep_api::RoutePorts,
-    /// Where requests to routes are logged.
-    pub access_log: Option<skep_worker::AccessLog>,
-    /// Mirrors that are tried before their registry, each `[REGISTRY=]URL`.
-    pub registry_mirrors: Vec<String>,
+pub struct JoinSettings {
     /// Managers to join if the node starts outside a swarm. A member tries them when others do not respond.
-    pub join: Vec<String>,
-    /// The token for `join`.
-    pub join_token: Option<skep_api::SecretBytes>,
+    pub managers: Vec<String>,
+    /// The token for joining them.
+    pub token: Option<skep_api::SecretBytes>,
     /// A file that contains it instead.
-    pub join_token_file: Option<PathBuf>,
+    pub token_file: Option<PathBuf>,
     /// The default for `--advertise-addr` of `swarm init` and `swarm join`. A member adopts a changed value.
     pub advertise_addr: Option<String>,
     /// The same for `--listen-addr`.
     pub listen_addr: Option<String>,
-    /// The program that publishes ACME's DNS-01 challenges while this node is the leader.
-    pub acme_dns_hook: Option<PathBuf>,
-    /// The directory with the binaries of other releases; by default the one that the packages fill.
-    pub releases_dir: Option<PathBuf>,
-    /// Whether `exec` and port forwards are refused for the node's tasks.
-    #[doc(hidden)]
-    pub no_exec: bool,
-    /// Whether interpreters start on baseline code, as on the node of `skep up`.
-    #[doc(hidden)]
-    pub prefers_baseline_code: bool,
-    /// Whether a stack's tasks pass their files on to the next ones, as on the node of `skep up`.
-    pub keeps_files_of_stacks: bool,
 }
 
 /// Where clients reach a node.

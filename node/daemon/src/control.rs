@@ -229,8 +229,7 @@ impl NodeControl for Service {
         };
         let (mut response, mut records) = (Response::new(image), skep_api::Records::default());
         if let Some(has_dockerfile) = has_dockerfile {
-            let mut settings = skep_api::ImageSettings::default();
-            settings.has_dockerfile = has_dockerfile;
+            let settings = skep_api::ImageSettings { has_dockerfile };
             records.put(&settings);
         }
         skep_wire::attach_records(response.metadata_mut(), &records).map_err(status)?;
@@ -331,8 +330,7 @@ impl NodeControl for Service {
         request: Request<pb::ListDependentsRequest>,
     ) -> Reply<pb::ListDependentsResponse> {
         let listed = Box::pin(self.swarm.dependents(caller(&request), request.get_ref())).await;
-        let mut response = pb::ListDependentsResponse::default();
-        response.dependents = listed.map_err(status)?;
+        let response = pb::ListDependentsResponse { dependents: listed.map_err(status)? };
         Ok(Response::new(response))
     }
 

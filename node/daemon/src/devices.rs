@@ -8,21 +8,21 @@ use skep_api::bus::Unit;
 use skep_api::{Error, NodeDescription, Result, SerialPort};
 use skep_worker::Buses;
 
-use crate::NodeOptions;
+use crate::NodeConfig;
 
 /// The devices of one node, whose description lists them all.
 const DEVICES_MAX: usize = 256;
 
 /// The name of each device, its path, and its part of a bus.
-fn offered(options: &NodeOptions) -> Vec<(String, &str, Option<Unit>)> {
-    let ports = options.serial_ports.iter().map(|it| (it.path.clone(), it.path.as_str(), None));
-    let buses = options.buses.iter().map(|offer| &offer.device);
+fn offered(config: &NodeConfig) -> Vec<(String, &str, Option<Unit>)> {
+    let ports = config.serial_ports.iter().map(|it| (it.path.clone(), it.path.as_str(), None));
+    let buses = config.buses.iter().map(|offer| &offer.device);
     ports.chain(buses.map(|it| (it.to_string(), it.path.as_str(), Some(it.unit)))).collect()
 }
 
 /// Refuses a device that is listed twice, or a path that leads to the wrong kind of file.
-pub(crate) fn check(options: &NodeOptions) -> Result<()> {
-    let all = offered(options);
+pub(crate) fn check(config: &NodeConfig) -> Result<()> {
+    let all = offered(config);
     if all.len() > DEVICES_MAX {
         return Err(Error::invalid(format!("--allow-device: at most {DEVICES_MAX} are allowed")));
     }
@@ -38,7 +38,7 @@ pub(crate) fn check(options: &NodeOptions) -> Result<()> {
             .hint("name a port such as /dev/ttyUSB0; --allow-bind offers directories"));
         }
     }
-    let mut simulations = options.buses.iter().filter_map(|offer| offer.simulation.as_ref());
+    let mut simulations = config.buses.iter().filter_map(|offer| offer.simulation.as_ref());
     match simulations.find(|path| path.exists() && !path.is_file()) {
         Some(path) => Err(Error::invalid(format!(
             "--allow-device: `simulate={}` must name a regular file",
@@ -49,8 +49,8 @@ pub(crate) fn check(options: &NodeOptions) -> Result<()> {
 }
 
 /// A warning for each device that is unplugged or fails, or that the daemon may not open.
-pub(crate) fn warnings(options: &NodeOptions, buses: &Buses) -> Vec<String> {
-    let ports = options.serial_ports.iter().filter_map(|SerialPort { path, .. }| {
+pub(crate) fn warnings(config: &NodeConfig, buses: &Buses) -> Vec<String> {
+    let ports = config.serial_ports.iter().filter_map(|SerialPort { path, .. }| {
         let error = rustix::fs::access(path.as_str(), Access::READ_OK | Access::WRITE_OK).err()?;
         Some(format!(
             "WARNING: the serial port {path} is not available: {error}; under systemd, the daemon \
@@ -62,8 +62,8 @@ pub(crate) fn warnings(options: &NodeOptions, buses: &Buses) -> Vec<String> {
 }
 
 /// Names that lead to the same device now count as one.
-pub(crate) fn advertise(options: &NodeOptions, description: &mut NodeDescription) {
-    let all = offered(options);
+pub(crate) fn advertise(config: &NodeConfig, description: &mut NodeDescription) {
+    let all = offered(config);
     let (mut devices, mut groups) = (Vec::new(), Vec::<Vec<&str>>::new());
     for (name, path, unit) in &all {
         let found = fs::metadata(path);

@@ -10,12 +10,10 @@ use crate::worker_only;
 
 /// The roles that a node can have.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub enum Edition {
     /// Only a worker.
     WorkerOnly,
     /// Also a manager, with Docker's API and the web UI: `skep_node::EDITION`.
-    #[doc(hidden)]
     Full(Install),
 }
 

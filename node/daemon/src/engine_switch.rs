@@ -19,7 +19,7 @@ use tokio::sync::{Mutex, watch};
 
 use crate::restart::{command_line, execute, is_daemon, validate_settings};
 use crate::swarm::{Machine, State, Swarm};
-use crate::{Edition, NodeOptions, releases, reload};
+use crate::{Edition, NodeConfig, releases, reload};
 
 /// How long a request for a restart waits for the code. The unit allows a reload three minutes.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -102,16 +102,12 @@ pub(crate) async fn run(swarm: &Swarm) -> Infallible {
 }
 
 /// Executes the kept binary of the engine that last ran, if that is another one. Returns otherwise.
-pub(crate) async fn resume_previous(
-    edition: Edition,
-    data_root: &Path,
-    options: &NodeOptions,
-) -> Result<()> {
-    let Ok(last) = std::fs::read_to_string(record_file(data_root)) else { return Ok(()) };
+pub(crate) async fn resume_previous(edition: Edition, config: &NodeConfig) -> Result<()> {
+    let Ok(last) = std::fs::read_to_string(record_file(&config.data_root)) else { return Ok(()) };
     if !may_stand_in(edition) || last == engine_name() {
         return Ok(());
     }
-    for (binary, engine) in releases::find(options).await {
+    for (binary, engine) in releases::find(config).await {
         if engine.is_none_or(|engine| engine.name != last) {
             continue;
         }

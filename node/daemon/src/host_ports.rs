@@ -4,18 +4,17 @@ use std::collections::BTreeSet;
 
 use skep_api::membership::SWARM_PORTS;
 use skep_api::{Error, Result};
-use skep_worker::WorkerOptions;
 
-use crate::config::{Listen, NodeConfig, NodeOptions};
+use crate::config::{Listen, NodeConfig};
 
 /// The web UI's default port. If another node of the machine has it, any free port is used.
 pub const UI_PORT: u16 = 2378;
 
 /// Refuses an `--allow-host-port` that would open the daemon itself to tasks, and route ports that
 /// could never be bound.
-pub(crate) fn check(config: &NodeConfig, options: &NodeOptions) -> Result<()> {
+pub(crate) fn check(config: &NodeConfig) -> Result<()> {
     let own = own_ports(config);
-    let routes = options.route_ports;
+    let routes = config.route_ports;
     if routes.http == routes.https && routes.http != 0 {
         return Err(Error::invalid(format!(
             "--http-port and --https-port are both {}",
@@ -28,24 +27,13 @@ pub(crate) fn check(config: &NodeConfig, options: &NodeOptions) -> Result<()> {
         return Err(Error::invalid(format!("{flag} {port}: the daemon already uses this port"))
             .hint("choose another port, or 0 to disable the listener"));
     }
-    let Some(port) = options.allow_host_ports.iter().find(|port| own.contains(port)) else {
+    let Some(port) = config.allow_host_ports.iter().find(|port| own.contains(port)) else {
         return Ok(());
     };
     Err(Error::invalid(format!(
         "--allow-host-port {port}: Skep's own ports cannot be opened to tasks"
     ))
     .hint("name the port of another server on this machine, such as 5432"))
-}
-
-/// The port rules for the worker of a node whose swarm port is `swarm_port`.
-pub(crate) fn worker_options(options: &NodeOptions, swarm_port: u16) -> WorkerOptions {
-    let mut worker = WorkerOptions::default();
-    worker.host_ports = options.allow_host_ports.iter().copied().collect();
-    worker.serial_ports.clone_from(&options.serial_ports);
-    worker.route_ports = options.route_ports;
-    worker.access_log.clone_from(&options.access_log);
-    worker.swarm_ports.insert(swarm_port);
-    worker
 }
 
 fn own_ports(config: &NodeConfig) -> BTreeSet<u16> {

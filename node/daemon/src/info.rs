@@ -43,11 +43,11 @@ impl Swarm {
             ..Default::default()
         };
         info.warnings.extend((!is_clock_set(crate::clock::wall())).then(|| CLOCK_UNSET.into()));
-        info.warnings.extend(crate::devices::warnings(&machine.options, &machine.buses));
+        info.warnings.extend(crate::devices::warnings(&machine.config, &machine.buses));
         info.warnings.extend(crate::reload::failure().map(|why| format!("{RELOAD_FAILED}{why}")));
         info.warnings.extend(crate::reload::missing::warnings());
         info.warnings.extend(self.restart().engine_switch.warning());
-        let join_settings = crate::swarm::auto_join::settings_warning(&machine.options);
+        let join_settings = crate::swarm::auto_join::settings_warning(&machine.config.join);
         info.warnings.extend(join_settings.map(|text| format!("WARNING: {text}")));
         let state = self.state().await;
         info.state = match &*state {

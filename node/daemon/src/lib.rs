@@ -40,7 +40,6 @@ mod member;
 mod memory;
 mod metrics;
 mod needs;
-#[doc(hidden)]
 pub mod plugin;
 mod port;
 mod released;
@@ -61,7 +60,7 @@ mod validate;
 mod worker_only;
 
 pub use child_process::compile_if_asked;
-pub use config::{Listen, NodeConfig, NodeOptions, TlsFiles, default_data_root, default_socket};
+pub use config::{JoinSettings, Listen, NodeConfig, TlsFiles, default_data_root, default_socket};
 pub use connection::{Connection, channel};
 pub use edition::Edition;
 pub use generic::generic_resources;

@@ -124,24 +124,12 @@ impl Member {
         let (judge, known) = (identity.clone(), remotes.clone());
         let unserved = Arc::new(Notify::new());
         let addr = watch::Sender::new(place.ip().to_string());
-        let mut options =
-            crate::host_ports::worker_options(&machine.options, place.listen_addr.port());
-        options.addr = Some(addr.subscribe());
-        options.docker_api = Some(docker_api);
-        options.never_compiles = !machine.edition.compiles();
-        options.no_exec = machine.options.no_exec;
-        options.keeps_files_of_stacks = machine.options.keeps_files_of_stacks;
-        options.buses = machine.buses.clone();
-        options.conditions = machine.conditions.clone();
-        options.relay = Some(relay_dialer(remotes.clone(), identity.clone()));
-        options.detours = Some(detour_dialer(remotes.clone(), identity.clone()));
-        options.web_ui = Some(remotes::web_ui_channel(remotes.clone(), identity.clone()));
         remotes.set_own_addresses(own_addresses(&place));
-        let worker = Worker::start_with(
+        let worker = Worker::start(
             WorkerConfig {
                 root: machine.data_dir.worker(),
                 node_id: place.node_id,
-                addr: place.ip().to_string(),
+                addr: addr.subscribe(),
                 description: description.subscribe(),
                 ingress_addr: machine.config.ingress_addr,
                 log_max: machine.config.log_max,
@@ -157,8 +145,21 @@ impl Member {
                 }),
                 unserved: unserved.clone(),
                 otlp: machine.otlp.clone(),
+                host_ports: machine.config.allow_host_ports.iter().copied().collect(),
+                swarm_ports: [place.listen_addr.port()].into(),
+                serial_ports: machine.config.serial_ports.clone(),
+                buses: machine.buses.clone(),
+                relay: Some(relay_dialer(remotes.clone(), identity.clone())),
+                detours: Some(detour_dialer(remotes.clone(), identity.clone())),
+                route_ports: machine.config.route_ports,
+                access_log: machine.config.access_log.clone(),
+                web_ui: Some(remotes::web_ui_channel(remotes.clone(), identity.clone())),
+                conditions: machine.conditions.clone(),
+                never_compiles: !machine.edition.compiles(),
+                no_exec: machine.config.no_exec,
+                keeps_files_of_stacks: machine.config.keeps_files_of_stacks,
+                docker_api: Some(docker_api),
             },
-            options,
             machine.images.clone(),
             machine.runtime.clone(),
             channel.clone(),

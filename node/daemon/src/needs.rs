@@ -21,9 +21,7 @@ const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(10);
 const STALE: &str = "the leader does not confirm this manager's list";
 
 /// The part of an image that goes when one of its names is removed.
-#[doc(hidden)]
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ImageRemoval {
     /// The tags that go.
     pub tags: Vec<String>,

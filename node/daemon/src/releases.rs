@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::NodeOptions;
+use crate::NodeConfig;
 use crate::restart::try_binary;
 
 /// Where `packaging/debian/preinst` keeps the binary that it replaces.
@@ -27,10 +27,10 @@ pub(crate) async fn engine_of(binary: &OsStr) -> io::Result<Option<Engine>> {
 }
 
 /// The binaries that may be run, with their engines. No fault of theirs stops the daemon.
-pub(crate) async fn find(options: &NodeOptions) -> Vec<(PathBuf, Option<Engine>)> {
-    let dir = options.releases_dir.as_deref().unwrap_or(Path::new(DEFAULT_DIR));
+pub(crate) async fn find(config: &NodeConfig) -> Vec<(PathBuf, Option<Engine>)> {
+    let dir = config.releases_dir.as_deref().unwrap_or(Path::new(DEFAULT_DIR));
     let files = list(dir).unwrap_or_else(|error| {
-        if options.releases_dir.is_some() || error.kind() != io::ErrorKind::NotFound {
+        if config.releases_dir.is_some() || error.kind() != io::ErrorKind::NotFound {
             tracing::error!(%error, dir = %dir.display(), "cannot use --releases-dir");
         }
         Vec::new()
@@ -51,8 +51,8 @@ pub(crate) async fn find(options: &NodeOptions) -> Vec<(PathBuf, Option<Engine>)
 
 /// Lets the node compile with them.
 #[cfg(feature = "compiler")]
-pub(crate) async fn keep_compilers(options: &NodeOptions, runtime: &skep_runtime::Runtime) {
-    for (file, engine) in find(options).await {
+pub(crate) async fn keep_compilers(config: &NodeConfig, runtime: &skep_runtime::Runtime) {
+    for (file, engine) in find(config).await {
         let name = engine.map(|engine| engine.name);
         if let Err(error) = runtime.keep_compiler(&file, name.as_deref()).await {
             tracing::error!(%error, file = %file.display(), "ignoring a kept binary");

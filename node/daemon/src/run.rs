@@ -13,7 +13,7 @@ use skep_worker::{Binds, DaemonLog, Exporter, Parting, sockets};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{NodeConfig, NodeOptions};
+use crate::config::NodeConfig;
 use crate::data_directory::DataDirectory;
 use crate::restart::Ending;
 use crate::routes::Routes;
@@ -36,13 +36,8 @@ pub fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
 
 impl Edition {
     /// Runs a node until `stop` completes or a restart is requested.
-    pub async fn run(
-        self,
-        config: NodeConfig,
-        options: NodeOptions,
-        stop: impl Future<Output = ()>,
-    ) -> Result<Ending> {
-        let ending = Box::pin(run(self, config, options, stop)).await;
+    pub async fn run(self, config: NodeConfig, stop: impl Future<Output = ()>) -> Result<Ending> {
+        let ending = Box::pin(run(self, config, stop)).await;
         if let Err(error) = &ending {
             // The caller prints it, outside the log.
             DaemonLog::global().record(&format!("the daemon failed: {error}"));
@@ -55,27 +50,26 @@ impl Edition {
 async fn run(
     edition: Edition,
     mut config: NodeConfig,
-    mut options: NodeOptions,
     stop: impl Future<Output = ()>,
 ) -> Result<Ending> {
     sockets::inherit();
     let hangups = crate::restart::hangups()?;
     edition.check(&config)?;
-    reload::missing::omit(&mut config, &mut options);
+    reload::missing::omit(&mut config);
     let absent_binds = reload::take_absent_binds(&mut config);
-    options.check_consistency(&config)?;
-    engine_switch::resume_previous(edition, &config.data_root, &options).await?;
+    config.check_consistency()?;
+    engine_switch::resume_previous(edition, &config).await?;
     prepare_process();
     let data_dir = DataDirectory::open(&config.data_root)?;
     DaemonLog::persist_in(data_dir.root().join("daemon-log"));
-    let (buses, _safe_at_the_end) = skep_worker::Buses::start(&options.buses)?;
+    let (buses, _safe_at_the_end) = skep_worker::Buses::start(&config.buses)?;
     let binds = Binds::new(&config.allow_binds, &config.data_root)?
         .with_absent(&absent_binds, &config.data_root)?;
-    let images = open_images(&config, &options, &data_dir).await?;
+    let images = open_images(&config, &data_dir).await?;
     let (routes, serving) = (Routes::new(), CancellationToken::new());
     let plugin = edition.install(&config, &routes, &serving)?;
     let machine = Machine {
-        runtime: runtime(&config, &options, &data_dir),
+        runtime: runtime(&config, &data_dir),
         data_dir,
         images,
         binds,
@@ -83,7 +77,6 @@ async fn run(
         edition,
         plugin,
         otlp: config.otlp.as_deref().map(Exporter::start).transpose()?,
-        options,
         conditions: skep_api::NodeConditions::default(),
         config: config.clone(),
     };
@@ -139,7 +132,7 @@ async fn start(
 ) -> Result<Arc<Swarm>> {
     #[cfg(feature = "compiler")]
     if machine.edition.compiles() {
-        crate::releases::keep_compilers(&machine.options, &machine.runtime).await;
+        crate::releases::keep_compilers(&machine.config, &machine.runtime).await;
     }
     let stored = machine.data_dir.place()?;
     let swarm = Swarm::new(machine, routes.clone())?;
@@ -229,10 +222,7 @@ fn remove_sockets(config: &NodeConfig, ending: Ending) {
     }
 }
 
-pub(crate) fn image_settings(
-    config: &NodeConfig,
-    options: &NodeOptions,
-) -> (ImagesConfig, RegistryOptions) {
+pub(crate) fn image_settings(config: &NodeConfig) -> (ImagesConfig, RegistryOptions) {
     let images = ImagesConfig {
         host_offers: skep_runtime::host_links,
         default_registry: config.default_registry.clone(),
@@ -241,16 +231,12 @@ pub(crate) fn image_settings(
         docker_config: default_docker_config(),
     };
     let mut registries = RegistryOptions::with_standard_certificate_dirs();
-    registries.mirrors.clone_from(&options.registry_mirrors);
+    registries.mirrors.clone_from(&config.registry_mirrors);
     (images, registries)
 }
 
-async fn open_images(
-    config: &NodeConfig,
-    options: &NodeOptions,
-    data_dir: &DataDirectory,
-) -> Result<ImageStore> {
-    let (images, registries) = image_settings(config, options);
+async fn open_images(config: &NodeConfig, data_dir: &DataDirectory) -> Result<ImageStore> {
+    let (images, registries) = image_settings(config);
     // On other nodes, the names of loaded images are all that keeps their only copies.
     let is_worker = data_dir.place()?.is_some() && !data_dir.manager().exists();
     let store = match is_worker {
@@ -264,7 +250,7 @@ async fn open_images(
 }
 
 #[cfg_attr(not(feature = "compiler"), expect(unused_variables, reason = "managers compile"))]
-fn runtime(config: &NodeConfig, options: &NodeOptions, data_dir: &DataDirectory) -> Runtime {
+fn runtime(config: &NodeConfig, data_dir: &DataDirectory) -> Runtime {
     let guest_memory = config.guest_memory.unwrap_or_else(system::guest_memory);
     let runtime = Runtime::new(RuntimeConfig {
         default_task_memory: config.default_task_memory,
@@ -276,7 +262,7 @@ fn runtime(config: &NodeConfig, options: &NodeOptions, data_dir: &DataDirectory)
         ..RuntimeConfig::new(data_dir.cache())
     });
     #[cfg(feature = "compiler")]
-    if options.prefers_baseline_code {
+    if config.prefers_baseline_code {
         runtime.prefer_baseline();
     }
     runtime

@@ -44,8 +44,6 @@ pub struct Machine {
     pub(crate) otlp: Option<Exporter>,
     /// Its settings.
     pub config: NodeConfig,
-    /// Its further settings.
-    pub options: crate::NodeOptions,
     /// Its current faults.
     pub conditions: skep_api::NodeConditions,
 }
@@ -87,7 +85,7 @@ impl Swarm {
             description.add_capability(skep_api::capability::WORKER_ONLY);
             description.set_engine(skep_runtime::engine_name(), &[]);
         }
-        if machine.options.no_exec {
+        if machine.config.no_exec {
             description.add_capability(skep_api::capability::NO_EXEC);
         }
         description.set_kept_compilers(&machine.runtime.kept_engines());
@@ -95,7 +93,7 @@ impl Swarm {
         let stated = machine.config.allow_binds.iter().flat_map(std::path::absolute);
         let real = machine.binds.directories().iter().cloned();
         description.allow_binds(std::collections::BTreeSet::from_iter(stated.chain(real)));
-        crate::devices::advertise(&machine.options, &mut description);
+        crate::devices::advertise(&machine.config, &mut description);
         let swarm = Arc::new(Self {
             machine: Arc::new(machine),
             description,
@@ -138,7 +136,7 @@ impl Swarm {
         let token: JoinToken = join.token.parse()?;
         let remote = remote_address(&join.remote_addr)?;
         let (bound, place) =
-            NodeAddresses::new(&join.advertise_addr, &join.listen_addr, &self.machine.options)
+            NodeAddresses::new(&join.advertise_addr, &join.listen_addr, &self.machine.config.join)
                 .await?;
         // Bound again when the node starts its manager.
         drop(bound);
@@ -217,7 +215,7 @@ impl Swarm {
         stored: NodeAddresses,
         unlock_key: Option<&SecretBytes>,
     ) -> Result<State> {
-        let place = stored.at_start(&self.machine.options).await?;
+        let place = stored.at_start(&self.machine.config.join).await?;
         self.store_move(&stored, &place);
         if let Some(plugin) = &self.machine.plugin {
             return plugin.resume(self, place, unlock_key).await;
@@ -249,7 +247,8 @@ impl Swarm {
         });
         let (machine, description) = (self.machine.clone(), self.description.clone());
         let remotes = self.remotes();
-        let configured = machine.options.join.iter().filter_map(|addr| remote_address(addr).ok());
+        let configured =
+            machine.config.join.managers.iter().filter_map(|addr| remote_address(addr).ok());
         remotes.set_fallbacks(configured.chain(place.addressing.joined_at.clone()).collect());
         let docker_api = crate::listen::for_tasks(self.routes.clone());
         let parts = Parts { machine, place, identity, remotes, description, show, docker_api };

@@ -15,17 +15,17 @@ use skep_images::ImageStore;
 use skep_worker::{Binds, Exporter};
 
 pub use self::running::check_ingress;
-use crate::config::{Listen, NodeConfig, NodeOptions};
+use crate::config::{Listen, NodeConfig};
 use crate::swarm::{addressing, auto_join};
 use crate::tls::Tls;
 use crate::{addr, data_directory, host_ports, listen, run, seal_key};
 
-impl NodeOptions {
+impl NodeConfig {
     /// Checks the settings that can be checked without starting a node.
-    pub fn validate(&self, config: &NodeConfig) -> Result<()> {
-        self.check_consistency(config)?;
-        if config.data_root.metadata().is_ok_and(|found| !found.is_dir()) {
-            let message = format!("{} is not a directory", config.data_root.display());
+    pub fn validate(&self) -> Result<()> {
+        self.check_consistency()?;
+        if self.data_root.metadata().is_ok_and(|found| !found.is_dir()) {
+            let message = format!("{} is not a directory", self.data_root.display());
             return Err(Error::invalid(message).hint("choose another one with --data-root"));
         }
         if let Some(dir) = &self.releases_dir
@@ -34,33 +34,33 @@ impl NodeOptions {
             return Err(Error::invalid(format!("--releases-dir {}: {error}", dir.display()))
                 .hint("give the path of a directory with mode 755"));
         }
-        let listeners = check_listeners(config)?;
-        self.check_swarm_addresses(config)?;
-        let (images, registries) = run::image_settings(config, self);
+        let listeners = check_listeners(self)?;
+        self.check_swarm_addresses()?;
+        let (images, registries) = run::image_settings(self);
         ImageStore::check_settings(&images, &registries)?;
-        config.otlp.as_deref().map(Exporter::check_address).transpose()?;
-        config.seal_key_file.as_deref().map(seal_key::load_file).transpose()?;
-        running::check_for_parent(config, self, listeners)
+        self.otlp.as_deref().map(Exporter::check_address).transpose()?;
+        self.seal_key_file.as_deref().map(seal_key::load_file).transpose()?;
+        running::check_for_parent(self, listeners)
     }
 
     /// The checks that a starting daemon makes first. It makes the others when it uses a setting,
     /// because an interface or a key file may appear after it has started.
-    pub(crate) fn check_consistency(&self, config: &NodeConfig) -> Result<()> {
-        host_ports::check(config, self)?;
-        Binds::new(&config.allow_binds, &config.data_root)?;
+    pub(crate) fn check_consistency(&self) -> Result<()> {
+        host_ports::check(self)?;
+        Binds::new(&self.allow_binds, &self.data_root)?;
         self.acme_dns_hook.as_deref().map(check_hook).transpose()?;
         crate::devices::check(self)
     }
 
     /// A member starts with an address that it has used before, even if the machine has lost it.
     /// It needs no join settings, so they must not block its upgrade.
-    fn check_swarm_addresses(&self, config: &NodeConfig) -> Result<()> {
+    fn check_swarm_addresses(&self) -> Result<()> {
         // The user who validates a file may have no access to the data directory.
-        let place = data_directory::read_place(&config.data_root).ok().flatten();
+        let place = data_directory::read_place(&self.data_root).ok().flatten();
         if place.is_none() {
-            auto_join::check(self)?;
+            auto_join::check(&self.join)?;
         }
-        let [advertise, listen] = addressing::changed_flags(place.as_ref(), self);
+        let [advertise, listen] = addressing::changed_flags(place.as_ref(), &self.join);
         if !listen.is_empty() {
             own_address("--listen-addr", &addr::listen(&listen)?.to_string())?;
         }

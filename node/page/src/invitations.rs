@@ -161,9 +161,10 @@ pub(crate) async fn update(
         LinkChange::Keep => invitations.update_invitation(update).await,
         LinkChange::Close => invitations.close_invitation(pb::ByName { name: update.name }).await,
         LinkChange::Renew => {
-            let mut request = pb::RenewInvitationRequest::default();
-            request.proof = token.insert(Token::for_invitation()?).proof();
-            request.update = Some(update);
+            let request = pb::RenewInvitationRequest {
+                proof: token.insert(Token::for_invitation()?).proof(),
+                update: Some(update),
+            };
             invitations.renew_invitation(request).await
         }
     };

@@ -43,8 +43,7 @@ pub(crate) async fn change(
     State(api): State<Api>,
     Json(Change { act, node }): Json<Change>,
 ) -> Result<Json<Value>, Failure> {
-    let mut request = pb::PinNodeRequest::default();
-    request.node = node;
+    let request = pb::PinNodeRequest { node, ..Default::default() };
     let mut targets = api.targets();
     let response = match act {
         Act::Pin => targets.pin_node(request).await,

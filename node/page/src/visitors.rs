@@ -117,8 +117,7 @@ async fn visitors(
     api: &Api,
     invitation: String,
 ) -> std::result::Result<pb::ListVisitorsResponse, Failure> {
-    let mut request = pb::ListVisitorsRequest::default();
-    request.invitation = invitation;
+    let request = pb::ListVisitorsRequest { invitation };
     Ok(api.projects().list_visitors(request).await.map_err(refused)?.into_inner())
 }
 

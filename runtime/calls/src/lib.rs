@@ -5,7 +5,6 @@
 //! speed, while the runtime, with its hundreds of rarer calls, is optimised for size.
 //!
 //! The crate is internal: only `skep-runtime` uses it.
-#![doc(hidden)]
 
 mod handler;
 pub mod imports;

@@ -15,7 +15,6 @@
 //! The crate is internal: only `skep-runtime` uses it.
 //!
 //! [`io`]: Executor::io
-#![doc(hidden)]
 
 mod deferred;
 mod job;

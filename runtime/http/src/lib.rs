@@ -11,9 +11,7 @@ mod server;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-#[doc(hidden)]
 pub use client::{ClientConnection, Upgrades, handshake};
-#[doc(hidden)]
 pub use server::{
     BoxError, ResponseBody, ServerBuilder, ServerConnection, Service, response_body, serve,
     serve_with_upgrades,

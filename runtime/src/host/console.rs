@@ -19,7 +19,6 @@ use crate::OutputStream;
 const WRITE_MAX: usize = 64 * 1024;
 
 /// The user's end of a command's standard streams.
-#[doc(hidden)]
 #[async_trait]
 pub trait Console: Send + Sync {
     /// Whether standard input, output and error are terminals.

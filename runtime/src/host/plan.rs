@@ -25,9 +25,8 @@ pub struct Plan {
     pub tracer: Option<Arc<dyn Tracer>>,
 }
 
-/// The part of a plan that [`Plan`], a released type, has no field for.
+/// What a task may have besides its [`Plan`].
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct PlanExtension {
     /// The extension of the task's grant.
     pub grant: GrantExtension,
@@ -40,31 +39,25 @@ pub struct PlanExtension {
     /// The stores that the task may open. With `None`, no store exists.
     pub stores: Option<Arc<dyn Stores>>,
     /// The bucket that the grant names for blobs.
-    #[doc(hidden)]
     pub blobs: Option<Arc<dyn crate::Blobs>>,
     /// The receiver of what its guests pass to `wasi:otel`. With `None`, that is discarded.
     pub telemetry: Option<Arc<dyn crate::Telemetry>>,
     /// The inputs of each file that was rendered from a template, by its index in [`Plan::files`].
     pub template_inputs: BTreeMap<usize, TemplateInputs>,
     /// The standard streams of a command that a user is attached to, instead of the log.
-    #[doc(hidden)]
     pub console: Option<Arc<dyn crate::Console>>,
     /// Holds the task's writes outside its mounts. With `None`, those fail.
-    #[doc(hidden)]
     pub layer: Option<Arc<crate::WritableLayer>>,
     /// The memory from which its interpreter starts.
-    #[doc(hidden)]
     pub snapshot: Option<Arc<crate::Snapshot>>,
     /// The script that runs before its server, and the shell for it.
-    #[doc(hidden)]
     pub entry_script: Option<Arc<(skep_api::EntryScript, crate::ShellCode)>>,
     /// Set if the task only creates a snapshot, with these modules.
-    pub(crate) snapshot_modules: Option<Vec<u32>>,
+    pub snapshot_modules: Option<Vec<u32>>,
 }
 
 /// The values that a template read, and that its output may therefore reveal.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[non_exhaustive]
 pub struct TemplateInputs {
     /// Indices in [`Plan::files`].
     pub files: BTreeSet<usize>,

@@ -38,7 +38,6 @@ const FREE_MEMORY_DIVISOR: u64 = 4;
 const PIECE_BYTES: usize = 64 << 10;
 
 /// A task's use of snapshots.
-#[doc(hidden)]
 pub struct Snapshot {
     pub(crate) saved: Option<SavedMemory>,
     /// The modules that its instances have had to load.

@@ -45,7 +45,6 @@ impl Outcome {
     }
 
     /// The line that explains a child's end, unless it exited by itself.
-    #[doc(hidden)]
     pub fn child_notice(&self) -> Option<String> {
         let text = self.to_string().replacen("task: ", "child: ", 1);
         (!matches!(self, Self::Exited(_))).then(|| format!("skep: {text}"))

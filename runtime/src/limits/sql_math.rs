@@ -60,7 +60,6 @@ unsafe extern "C" {
 }
 
 /// Adds the functions to a connection, which must not have read its schema yet.
-#[doc(hidden)]
 pub fn add_sql_math(connection: &Connection) -> rusqlite::Result<()> {
     for (name, function) in FUNCTIONS {
         let arguments = match function {

@@ -6,7 +6,6 @@ use rusqlite::{Connection, ffi};
 
 /// Reads and sets the state that must not pass from one user of a connection to the next.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct SqlState;
 
 impl SqlState {

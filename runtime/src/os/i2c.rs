@@ -5,7 +5,6 @@ use std::io;
 use std::os::fd::AsRawFd;
 
 /// The `I2C_FUNC_*` bits of the adapter that `device` has opened.
-#[doc(hidden)]
 pub fn i2c_functions(device: &impl AsRawFd) -> io::Result<u32> {
     const I2C_FUNCS: u16 = 0x0705;
     let mut functions: libc::c_ulong = 0;

@@ -15,7 +15,6 @@ use crate::{Component, ImageFiles, Plan, PlanExtension, Runtime, Sandbox};
 
 /// The code and files of one component of an app.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct AppPart {
     /// The prepared component.
     pub component: Component,

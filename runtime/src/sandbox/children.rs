@@ -37,7 +37,6 @@ fn program(shell: &ShellCode) -> Result<Arc<dyn Program>, Error> {
 
 impl Sandbox {
     /// Starts a child.
-    #[doc(hidden)]
     pub async fn spawn(&self, request: ChildRequest) -> Result<Child, Error> {
         let ChildRequest { shell, args, env, directory, console, is_health_check } = request;
         let mut task = Task::clone(&self.task);

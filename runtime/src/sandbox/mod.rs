@@ -51,7 +51,6 @@ pub struct Sandbox {
 
 /// A task's resource usage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SandboxStats {
     /// See [`Sandbox::cpu_time`].
     pub cpu: Duration,
@@ -72,7 +71,6 @@ pub struct SandboxStats {
     /// The last of its HTTP requests.
     pub latest_requests: skep_api::LatestRequests,
     /// Whether it has written outside its mounts.
-    #[doc(hidden)]
     pub has_written_layer: bool,
 }
 
@@ -285,19 +283,16 @@ impl Sandbox {
     }
 
     /// The paths of some files in its writable layer.
-    #[doc(hidden)]
     pub fn written_files(&self) -> Vec<String> {
         self.task.extension.layer.as_ref().map(|it| it.files.first()).unwrap_or_default()
     }
 
     /// How the latest run of each cron trigger has ended.
-    #[doc(hidden)]
     pub fn cron_outcomes(&self) -> Vec<CronOutcome> {
         self.triggers.iter().flat_map(|trigger| trigger.cron_outcomes()).collect()
     }
 
     /// Samples its stacks until it ends or the stream is dropped. Each item is the JSON of a batch.
-    #[doc(hidden)]
     pub fn profile(&self) -> BoxStream<'static, Vec<u8>> {
         let recording = Recording::start(&self.task, self.engines.ticker.clone());
         Box::pin(stream::unfold(Some((recording, self.outcome.clone())), |state| async move {

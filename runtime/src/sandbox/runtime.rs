@@ -210,7 +210,6 @@ impl Runtime {
 
     /// Whether the cached code of a component is from another node, and so must be prepared with
     /// [`Self::prepare_elsewhere`], which checks its proof.
-    #[doc(hidden)]
     pub fn has_foreign_code(&self, component: &Digest) -> bool {
         self.0.cache().has_proof(component)
     }

@@ -105,7 +105,6 @@ impl Component {
     }
 
     /// Whether it has the slower code that is used until the optimised code is compiled.
-    #[doc(hidden)]
     pub fn is_baseline(&self) -> bool {
         self.0.tier == Tier::Baseline
     }

@@ -87,8 +87,7 @@ impl Node {
                 drop(self.runtime.compile_for(&engine_name(), digest, &path).await.unwrap())
             }
             tenant => {
-                let mut grant = TenantGrant::default();
-                grant.id = tenant.to_owned();
+                let grant = TenantGrant { id: tenant.to_owned(), ..Default::default() };
                 let tenant = Tenants::new(self.runtime.clone()).get(&grant);
                 let _part = tenant.prepare(digest, &path).await.unwrap();
                 let only = |directory: PathBuf| {

@@ -37,11 +37,15 @@ impl Rig {
     }
 
     async fn with_script(bench: &Bench, guest: &str, acts: &str, server: &[&str]) -> Self {
-        let mut script = EntryScript::default();
-        script.command = words(&format!("start.sh {acts}"));
-        script.server = server.iter().map(|line| words(line)).collect();
-        let mut extension = PlanExtension::default();
-        extension.entry_script = Some(Arc::new((script, bench.component("parent").await.into())));
+        let script = EntryScript {
+            command: words(&format!("start.sh {acts}")),
+            server: server.iter().map(|line| words(line)).collect(),
+            ..Default::default()
+        };
+        let extension = PlanExtension {
+            entry_script: Some(Arc::new((script, bench.component("parent").await.into()))),
+            ..Default::default()
+        };
         Self::start(bench, guest, "print unchanged", extension).await
     }
 

@@ -30,8 +30,7 @@ async fn unused_missing_imports_run_unless_the_swarm_is_strict() {
     let sandbox = bench.runtime.start(&component, Stage::default().plan("x", &[])).unwrap();
     assert_eq!(sandbox.wait().await, Outcome::Exited(0));
 
-    let mut grant = GrantExtension::default();
-    grant.deny_wasi_0_3 = true;
+    let mut grant = GrantExtension { deny_wasi_0_3: true, ..Default::default() };
     component.check_policy(&grant).unwrap();
     grant.strict_imports = true;
     let error = component.check_policy(&grant).unwrap_err();

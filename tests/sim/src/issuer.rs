@@ -67,9 +67,11 @@ impl Issuer {
         }
         if let Some(host) = self.order.pop() {
             let acme = &view.swarm_settings().acme;
-            let mut failure = Failure::default();
-            failure.message = "refused".to_owned();
-            failure.retry_after_secs = chance.permille(200).then(|| chance.pick(&[20, 86_400]));
+            let failure = Failure {
+                message: "refused".to_owned(),
+                retry_after_secs: chance.permille(200).then(|| chance.pick(&[20, 86_400])),
+                ..Default::default()
+            };
             orders.push(Order { host: host.clone(), retry_after_secs: failure.retry_after_secs });
             if failure.retry_after_secs.is_some() || chance.permille(200) {
                 return fail(view, acme, &host, &failure, now);
@@ -88,12 +90,13 @@ impl Issuer {
 }
 
 fn certificate(host: String, source: CertificateSource, date: u64) -> RouteCertificate {
-    let mut certificate = RouteCertificate::default();
-    certificate.host = host;
-    certificate.source = source;
-    certificate.not_before = date.saturating_sub(BACKDATE_SECS);
-    certificate.not_after = date + LIFETIME_SECS;
-    certificate
+    RouteCertificate {
+        host,
+        source,
+        not_before: date.saturating_sub(BACKDATE_SECS),
+        not_after: date + LIFETIME_SECS,
+        ..Default::default()
+    }
 }
 
 pub(crate) fn seconds(time: Time) -> u64 {

@@ -199,8 +199,7 @@ fn a_join_that_is_cut_at_any_step_makes_one_node_and_holds_up_nothing() {
         (first..first + steps).flat_map(move |at| cuts.map(|(cut, time)| (at, cut, time)))
     };
     for needs_approval in [false, true] {
-        let mut terms = TokenTerms::default();
-        terms.needs_approval = needs_approval;
+        let terms = TokenTerms { needs_approval, ..Default::default() };
         for first in faults(1, STEPS + APPROVAL_STEPS * usize::from(needs_approval)) {
             for second in faults(first.0 + 1, STEPS).filter(|(_, cut, _)| *cut != Cut::Link) {
                 let result = JoinWorld::new(terms.clone()).run(&[first, second]);

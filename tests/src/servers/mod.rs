@@ -22,7 +22,6 @@ const NOBODY: u32 = 65534;
 
 /// A kind of server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Kind {
     /// PostgreSQL.
     Postgres,

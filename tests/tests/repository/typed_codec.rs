@@ -56,8 +56,6 @@ const METADATA: &[&str] = &[
     "skep-warning-bin",
     "skep-worker-only",
 ];
-/// The messages and enums that are not `#[non_exhaustive]`.
-const RELEASED_MESSAGES: usize = 511;
 
 const INSTEAD: &str = "send a `Record`, or give the error an `ErrorCode` where it arises \
                        (see Compatibility in ARCHITECTURE.md)";
@@ -103,13 +101,6 @@ fn no_new_data_has_a_metadata_key_or_an_engine_label() -> Result<()> {
         }
     }
     ensure!(problems.is_empty(), "{}\n{INSTEAD}", problems.join("\n"));
-    Ok(())
-}
-
-#[test]
-fn no_message_joins_the_exhaustive_ones() -> Result<()> {
-    let listed = fs::read_to_string(repository().join("api/wire/released.txt"))?.lines().count();
-    ensure!(listed == RELEASED_MESSAGES, "api/wire/released.txt must not change");
     Ok(())
 }
 

@@ -59,13 +59,10 @@ fn a_released_swarm_is_upgraded_node_by_node_under_load() -> Result<()> {
 
 #[test]
 #[ignore = "needs the released binary: cargo xtask soak upgrade"]
-#[expect(clippy::print_stdout, reason = "the soak reports its progress")]
 fn a_paused_roll_out_keeps_its_password_through_an_upgrade_and_rolls_back() -> Result<()> {
     let old = std::env::var_os("SKEP_OLD_BIN").context("SKEP_OLD_BIN is not set")?;
     let setup = Setup { binary: Some(old.into()), ..Setup::default() };
     let mut swarm = Swarm::form_with(NODES.len(), 0, &setup, &[])?;
-    // Earlier releases drop the password at the deploy.
-    let level = feature_level(&swarm).unwrap_or(0);
     let deploy = |swarm: &Swarm, image: &str, route: &str| {
         let file = format!(
             "{{services: {{web: {{image: '{image}', x-skep: {{routes: [{route}]}}, deploy: \
@@ -74,10 +71,6 @@ fn a_paused_roll_out_keeps_its_password_through_an_upgrade_and_rolls_back() -> R
         );
         swarm["m1"].skep_input(&["stack", "deploy", "-c", "-", "site"], file.as_bytes())
     };
-    if level < 7 {
-        println!("this release, at feature level {level}, retains no routes to upgrade");
-        return Ok(());
-    }
     swarm["m1"].load("hello-http", "web:1")?;
     swarm["m1"].load("exit-code", "web:2")?;
     swarm["m1"].skep_input(&["secret", "create", "users", "-"], PASSWORDS[0].0.as_bytes())?.ok()?;
@@ -115,15 +108,10 @@ fn a_paused_roll_out_keeps_its_password_through_an_upgrade_and_rolls_back() -> R
 
 #[test]
 #[ignore = "needs the released binary: cargo xtask soak upgrade"]
-#[expect(clippy::print_stdout, reason = "the soak reports its progress")]
 fn a_moved_volume_a_stale_copy_and_an_offline_device_keep_their_roles() -> Result<()> {
     let old = std::env::var_os("SKEP_OLD_BIN").context("SKEP_OLD_BIN is not set")?;
     let setup = Setup { binary: Some(old.into()), ..Setup::default() };
     let mut swarm = Swarm::form_with(1, 2, &setup, &[])?;
-    if feature_level(&swarm).unwrap_or(0) < u64::from(skep_api::levels::VOLUME_MOVES_LEVEL) {
-        println!("this release cannot move a volume");
-        return Ok(());
-    }
     let run = |swarm: &Swarm, line: &str| skep(swarm, "m1", line);
     let count = |swarm: &Swarm, port| -> Result<u64> {
         let get = || Ok(swarm.get("m1", port, "/count/data")?.body.parse()?);

@@ -29,10 +29,8 @@ pub use health::{Health, HealthState};
 pub use log_retention::{LOG_AGE_MAX, RetainedLog, expired_logs};
 pub use pause::{PAUSE_GRACE_MAX, step_paused};
 pub use pressure::{Pressure, Usage};
-#[doc(hidden)]
 pub use recent_requests::RecentRequests;
 pub use resume::{ResumeAttempts, reset_failure};
-#[doc(hidden)]
 pub use schedules::{RunJournal, Schedules, SettledRuns};
 pub use step::{
     Cause, Contact, Ending, Observed, RETRY_DELAY, Run, Step, Wanted, shortened_grace, step,

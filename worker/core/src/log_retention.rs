@@ -23,7 +23,6 @@ const LOGS_MAX: u64 = 2048;
 
 /// The log of a removed task.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct RetainedLog {
     task: Id<Task>,
     service: Id<Service>,

@@ -10,7 +10,6 @@ const HISTORY_MAX: f64 = 8.0;
 const FAILED_MIN: f64 = 3.0;
 
 /// The latest requests of one run.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct RecentRequests {
     sampled: RequestOutcomes,

@@ -16,7 +16,6 @@ const RETRY_PERIOD: Duration = Duration::from_secs(30);
 const RESETS_MAX: u64 = 2;
 
 /// Why an unconfirmed version must not start again, after its node went down during that many runs.
-#[doc(hidden)]
 pub fn reset_failure(resets: u64) -> Option<String> {
     (resets > RESETS_MAX).then(|| {
         format!("the node was reset {resets} times in a row before it confirmed this version")
@@ -25,7 +24,6 @@ pub fn reset_failure(resets: u64) -> Option<String> {
 
 impl Observed {
     /// Whether the task is reported as running, but has yet to run again.
-    #[doc(hidden)]
     pub fn is_resuming(&self) -> bool {
         self.status.state == TaskState::Running && self.state_here() != TaskState::Running
     }

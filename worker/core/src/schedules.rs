@@ -26,7 +26,6 @@ use crate::{Observed, Step, WantedSet};
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 /// The runs of each job, on the node's disk. Errors are texts for users.
-#[doc(hidden)]
 pub trait RunJournal {
     /// The runs that were saved last, if any were.
     fn load(&mut self, job: Id<Service>) -> Result<Option<NodeRuns>, String>;
@@ -35,9 +34,7 @@ pub trait RunJournal {
 }
 
 /// The jobs that have standing tasks on this node.
-#[doc(hidden)]
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Schedules {
     tasks: BTreeMap<Id<Service>, BTreeSet<Id<Task>>>,
     jobs: BTreeMap<Id<Service>, Job>,
@@ -46,9 +43,7 @@ pub struct Schedules {
 }
 
 /// The effects of [`Schedules::settle`].
-#[doc(hidden)]
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct SettledRuns {
     /// The tasks that have new steps.
     pub tasks: Vec<Id<Task>>,

@@ -26,9 +26,7 @@ const TURN_GAP_MIN: Duration = Duration::from_secs(60);
 const TURN_GAP_MAX: Duration = Duration::from_secs(900);
 
 /// The locks of a node's tasks. Times are those of [`step`](crate::step).
-#[doc(hidden)]
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct UpdateLocks {
     /// Each run that has taken a lock.
     runs: BTreeMap<Id<Task>, Lock>,

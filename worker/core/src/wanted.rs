@@ -164,7 +164,6 @@ impl WantedSet {
     }
 
     /// The upstreams of a task.
-    #[doc(hidden)]
     pub fn upstreams(&self, task: Id<Task>) -> &[skep_api::UpstreamGrant] {
         let granted = self.grants.get(&self.original_of(task).unwrap_or(task));
         granted.map(|it| it.upstreams.as_slice()).unwrap_or_default()
@@ -181,7 +180,6 @@ impl WantedSet {
     }
 
     /// The services whose updates this node may delay.
-    #[doc(hidden)]
     pub fn update_guards(&self) -> impl Iterator<Item = (&Id<Service>, &skep_api::UpdateGuard)> {
         self.node.iter().flat_map(|node| &node.update_guards)
     }
@@ -449,8 +447,7 @@ mod tests {
     }
 
     fn grant(task: u128, reserved_memory_bytes: u64) -> AssignmentItem {
-        let mut extension = GrantExtension::default();
-        extension.reserved_memory_bytes = reserved_memory_bytes;
+        let extension = GrantExtension { reserved_memory_bytes, ..Default::default() };
         Item::Grant(Id::from_u128(task), Arc::new(extension)).encode()
     }
 
@@ -458,8 +455,10 @@ mod tests {
     fn a_cached_grant_extension_of_level_7_stays_readable() {
         let stored = include_bytes!("../../../tests/golden/level-7.grant.json");
         let connections = r#"{"db:5432": {"pool_size": 10, "max_age": "1m", "ca": "db-ca"}}"#;
-        let mut expected = GrantExtension::default();
-        expected.connections = skep_api::ConnectionSettings::parse_all(connections).unwrap();
+        let mut expected = GrantExtension {
+            connections: skep_api::ConnectionSettings::parse_all(connections).unwrap(),
+            ..Default::default()
+        };
         expected.storage.shared_interpreters.push(skep_api::Digest([1; 32]).to_string());
         expected.storage.needs_image_proof = true;
         expected.storage.has_foreign_image_name = true;

@@ -34,7 +34,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Opens further connections to managers, beside the one that carries the session.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct DetourDialer(Arc<dyn Fn(usize) -> Option<Channel> + Send + Sync>);
 
 impl DetourDialer {

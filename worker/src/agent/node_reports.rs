@@ -149,9 +149,10 @@ impl NodeReports {
             if sent.lock().contains_key(&job) {
                 continue;
             }
-            let mut request = pb::ReportRunsRequest::default();
-            request.service = job.to_string();
-            request.runs = serde_json::to_vec(&runs).expect("all map keys are strings");
+            let request = pb::ReportRunsRequest {
+                service: job.to_string(),
+                runs: serde_json::to_vec(&runs).expect("all map keys are strings"),
+            };
             self.schedules.clone().report_runs(request).await?;
             sent.lock().insert(job, runs);
         }
@@ -196,8 +197,8 @@ impl NodeReports {
     }
 
     async fn send_cron_outcomes(&self, task: Id<Task>, all: &[CronOutcome]) -> Result<(), Status> {
-        let mut request = pb::ReportCronOutcomesRequest::default();
-        request.task = task.to_string();
+        let mut request =
+            pb::ReportCronOutcomesRequest { task: task.to_string(), ..Default::default() };
         for outcome in all {
             let mut row = pb::CronTriggerOutcome::default();
             row.component.clone_from(&outcome.run.trigger.component);

@@ -39,7 +39,6 @@ const STOP_TIME_MAX: Duration = Duration::from_secs(2);
 type Faults = BTreeMap<String, String>;
 
 /// The devices of a node.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct Buses {
     offered: Vec<Arc<Offered>>,

@@ -88,20 +88,19 @@ mod tests {
         let certificates = routes.iter().map(|(_, host, names)| {
             let names: Vec<_> = names.split(' ').map(str::to_owned).collect();
             let made = rcgen::generate_simple_self_signed(names).unwrap();
-            let mut certificate = RouteCertificate::default();
-            certificate.host = (*host).to_owned();
-            certificate.source = CertificateSource::Secret(String::new());
+            let mut certificate = RouteCertificate {
+                host: (*host).to_owned(),
+                source: CertificateSource::Secret(String::new()),
+                ..Default::default()
+            };
             certificate.pem.0 = made.cert.pem() + &made.signing_key.serialize_pem();
             certificate
         });
         let mut all = Item::certificates(certificates);
         for service in [1, 2] {
             let hosts = routes.iter().filter(|route| route.0 == service);
-            let specs = hosts.map(|(_, host, _)| {
-                let mut spec = RouteSpec::default();
-                spec.host = (*host).to_owned();
-                spec
-            });
+            let specs = hosts
+                .map(|(_, host, _)| RouteSpec { host: (*host).to_owned(), ..Default::default() });
             let routes = ServiceRoutes::new(Id::from_u128(service), specs.collect());
             all.push(Item::Routes(Arc::new(routes)));
         }

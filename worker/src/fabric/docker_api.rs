@@ -15,7 +15,6 @@ use super::{Fabric, TaskNetwork};
 const CONNECTIONS_MAX: usize = 256;
 
 /// Serves a connection to the Docker API with the rights of a task.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct DockerApiServer(Arc<dyn Fn(Id<Task>, Pipe) + Send + Sync>);
 

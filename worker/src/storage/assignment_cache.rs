@@ -375,8 +375,7 @@ mod tests {
             let mut cache = AssignmentCache::new(root.path().to_owned(), key(1));
             cache.read();
             for not_after in [serial, serial + 1] {
-                let mut certificate = RouteCertificate::default();
-                certificate.not_after = not_after;
+                let certificate = RouteCertificate { not_after, ..Default::default() };
                 let cached = saved(vec![Item::certificates([certificate]).remove(0).encode()]);
                 cache.write(&cached).expect("written");
                 assert_eq!(cache.read(), Some(cached));

@@ -48,7 +48,6 @@ impl Binds {
     }
 
     /// The real paths of the allowed directories.
-    #[doc(hidden)]
     pub fn directories(&self) -> &[PathBuf] {
         &self.allowed
     }

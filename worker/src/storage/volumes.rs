@@ -53,10 +53,6 @@ const DELETING: &str = ".removed-";
 #[derive(Debug, Clone)]
 pub struct Volumes(Arc<Inner>);
 
-// Released as unwind safe, which parking_lot's locks do not imply.
-impl std::panic::UnwindSafe for Volumes {}
-impl std::panic::RefUnwindSafe for Volumes {}
-
 /// A description of a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeInfo {

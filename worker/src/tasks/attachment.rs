@@ -54,8 +54,7 @@ impl Attachment {
     /// Fails unless the user of `task` is waiting for it.
     pub(super) async fn open(managers: Channel, task: Id<Task>) -> Result<Self, Error> {
         let (sender, sent) = mpsc::channel(1);
-        let mut first = pb::CommandOutput::default();
-        first.id = task.to_string();
+        let first = pb::CommandOutput { id: task.to_string(), ..Default::default() };
         let _ = sender.try_send(first);
         let call = async {
             let mut leader = CommandsClient::new(managers);

@@ -44,9 +44,8 @@ pub(crate) fn extension(
     plan: &Plan,
     template_inputs: BTreeMap<usize, TemplateInputs>,
 ) -> Result<PlanExtension, Error> {
-    let mut extension = PlanExtension::default();
-    extension.template_inputs = template_inputs;
-    extension.grant = set.extension(task.task)?;
+    let mut extension =
+        PlanExtension { template_inputs, grant: set.extension(task.task)?, ..Default::default() };
     extension.grant.hostname = hostname(task, &extension.grant);
     extension.blobs = super::bucket::open(plan, &extension.grant, set)?;
     Ok(extension)

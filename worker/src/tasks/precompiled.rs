@@ -18,7 +18,6 @@ use crate::mesh::Passport;
 
 /// The managers, as the compilers of a node that has none.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Compilers {
     pub(crate) fetcher: Arc<Fetcher>,
     pub(crate) images: ImageStore,

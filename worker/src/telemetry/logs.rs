@@ -66,10 +66,6 @@ const READ_TASKS_MAX: usize = 1000;
 #[derive(Debug, Clone)]
 pub struct Logs(Arc<Inner>);
 
-// Released as unwind safe, which parking_lot's locks do not imply.
-impl std::panic::UnwindSafe for Logs {}
-impl std::panic::RefUnwindSafe for Logs {}
-
 /// A line that a task wrote.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogLine {

@@ -78,9 +78,6 @@ impl Book {
             if !book.files.contains_key(&format!("{new}.md")) {
                 problems.push(format!("{MOVED}: {new}: no such page"));
             }
-            // mdBook refuses a redirect from a page that exists.
-            book.files.remove(&format!("{old}.md"));
-            reached.remove(&format!("docs/{old}.md"));
             book.redirects.insert(old, new);
         }
         let summary = sources.summary(reached, &mut problems)?;
@@ -244,18 +241,16 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_points_to_its_successor_becomes_a_redirect() {
+    fn an_earlier_name_of_a_page_becomes_a_redirect() {
         let files = [
             (INDEX, "# Manual\n- [A](new/a.md)"),
             ("docs/new/a.md", "# A"),
-            ("docs/a.md", "[A](new/a.md)"),
             (MOVED, "# NEW: OLD\nnew/*: a\nnew/a: b c\n"),
         ];
         let files = Files::from(files.map(|(path, text)| (path.to_owned(), Vec::from(text))));
         let book = Book::collect(&files).unwrap();
         assert_eq!(Vec::from_iter(book.redirects.keys()), ["a", "b", "c"]);
         assert!(book.redirects.values().all(|new| new == "new/a"));
-        assert!(!book.files.contains_key("a.md"));
     }
 
     #[test]

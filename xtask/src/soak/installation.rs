@@ -36,12 +36,9 @@ pub(crate) fn run() -> Result<()> {
     let work = target_dir()?.join("soak-release");
     release.create(&work.join("release"))?;
 
-    let old = match std::env::var_os("SKEP_OLD_BIN") {
-        Some(binary) => PathBuf::from(binary),
-        None => released::binary(released::LATEST)?,
-    };
+    let old = released::binary()?;
     guests::build()?;
     let mut check = Command::new("unshare");
     check.current_dir(repository()).args(["--mount", "packaging/tests/release/run.sh"]);
-    command::run(check.args([work, old, released::source(released::LATEST)?]))
+    command::run(check.args([work, old, released::source()?]))
 }

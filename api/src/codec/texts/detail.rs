@@ -4,7 +4,6 @@ use super::{capture, look_up};
 
 /// The meaning of a hint or of an error's reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Detail<'a> {
     /// An administrator can raise this quota of the tenant.
     RaiseQuota(&'a str),

@@ -7,7 +7,6 @@ use crate::membership::RELOAD_FAILED;
 
 /// The meaning of a status line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Notice<'a> {
     /// A task's node compiles its image.
     Compiling,

@@ -22,7 +22,6 @@ const KEYS: &[(&str, &str)] = &[
 
 /// What the managers' refusal of a stack names.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Subject<'a> {
     /// A network, by name.
     Network(&'a str),

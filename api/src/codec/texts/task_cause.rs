@@ -5,7 +5,6 @@ use crate::{Detail, Error, NodeConditions, TaskState, TaskStatus};
 
 /// Why a task waits or has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TaskCause {
     /// It would exceed a quota of its tenant.
     Quota,
@@ -92,7 +91,6 @@ impl TaskStatus {
     }
 
     /// Whether it ran out of memory that it shares with other tasks: its tenant's or its node's.
-    #[doc(hidden)]
     pub fn lacked_shared_memory(&self) -> bool {
         let detail = self.err.strip_prefix(RAN).and_then(Detail::of);
         matches!(detail, Some(Detail::OutOfMemory(_)))

@@ -62,7 +62,6 @@ pub struct Image {
 
 impl Image {
     /// Whether its own variables name an entry script.
-    #[doc(hidden)]
     pub fn has_entry_script(&self) -> bool {
         self.placement.as_ref().is_some_and(Placement::has_entry_script)
     }

@@ -42,9 +42,11 @@ pub(super) async fn fetch(job: &Job<'_>, url: &Url, digest: Digest) -> Result<Ve
 }
 
 async fn get(url: &Url) -> Result<Vec<u8>, String> {
-    let mut options = HttpOptions::default();
-    options.connect_timeout = Some(SILENCE_MAX);
-    options.read_timeout = Some(SILENCE_MAX);
+    let options = HttpOptions {
+        connect_timeout: Some(SILENCE_MAX),
+        read_timeout: Some(SILENCE_MAX),
+        ..Default::default()
+    };
     let mut response = Box::pin(options.get(url)).await?;
     if !response.status().is_success() {
         return Err(format!("the server responded with {}", response.status()));

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use skep_api::SecretBytes;
-use skep_daemon::NodeOptions;
+use skep_daemon::JoinSettings;
 
 use super::Settings;
 use crate::args::JoinFlags;
@@ -16,20 +16,23 @@ pub(super) enum Managers {
 }
 
 impl JoinFlags {
-    pub(super) fn apply(self, file: &Settings, options: &mut NodeOptions) {
-        options.join = self.join;
+    pub(super) fn with(self, file: &Settings) -> JoinSettings {
+        let mut managers = self.join;
         match &file.join {
-            Some(Managers::One(addr)) => options.join.push(addr.clone()),
-            Some(Managers::Many(addrs)) => options.join.extend_from_slice(addrs),
+            Some(Managers::One(addr)) => managers.push(addr.clone()),
+            Some(Managers::Many(addrs)) => managers.extend_from_slice(addrs),
             None => {}
         }
         let (token, token_file) = match (self.join_token, self.join_token_file) {
             (None, None) => (file.join_token.clone(), file.join_token_file.clone()),
             flags => flags,
         };
-        options.join_token = token.map(|token| SecretBytes::new(token.into_bytes()));
-        options.join_token_file = token_file;
-        options.advertise_addr = self.advertise_addr.or_else(|| file.advertise_addr.clone());
-        options.listen_addr = self.listen_addr.or_else(|| file.listen_addr.clone());
+        JoinSettings {
+            managers,
+            token: token.map(|token| SecretBytes::new(token.into_bytes())),
+            token_file,
+            advertise_addr: self.advertise_addr.or_else(|| file.advertise_addr.clone()),
+            listen_addr: self.listen_addr.or_else(|| file.listen_addr.clone()),
+        }
     }
 }

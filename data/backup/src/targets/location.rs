@@ -12,7 +12,6 @@ const TARGET_BYTES_MAX: usize = 400;
 
 /// Where a target is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Location {
     pub(super) kind: Kind,
 }
@@ -36,7 +35,6 @@ pub(super) struct BucketAddress {
 
 /// An access key for a bucket.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Credentials(pub(super) rusty_s3::Credentials);
 
 impl Location {

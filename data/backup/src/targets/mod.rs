@@ -20,7 +20,6 @@ use self::directory::Directory;
 use self::location::Kind;
 pub use self::location::{Credentials, Location};
 use self::s3::Bucket;
-#[doc(hidden)]
 pub use self::s3::{objects::Objects, request::SendRequest};
 use crate::layout::{self, FORMAT, MARKER, check_name};
 
@@ -34,7 +33,6 @@ pub type ObjectStream = BoxStream<'static, Result<Bytes>>;
 
 /// An open target. Clones share its connections.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Target(Backend);
 
 #[derive(Clone)]
@@ -44,7 +42,6 @@ enum Backend {
 }
 
 /// An object that is being written. Dropping it stores nothing.
-#[non_exhaustive]
 pub struct ObjectWriter {
     buffer: Vec<u8>,
     upload: Upload,
@@ -232,7 +229,6 @@ impl Target {
 
 impl ObjectWriter {
     /// The bytes that wait for their part to fill.
-    #[doc(hidden)]
     pub fn buffered_bytes(&self) -> usize {
         self.buffer.len()
     }

@@ -44,14 +44,12 @@ impl<'a> Deletions<'a> {
 
 impl Catalog {
     /// A snapshot and then its bases; `None` if one of those is lost.
-    #[doc(hidden)]
     pub fn chain<'a>(&'a self, snapshot: &'a Snapshot) -> Option<Vec<&'a Snapshot>> {
         let chain = Vec::from_iter(self.with_bases(snapshot));
         chain.last()?.base.is_none().then_some(chain)
     }
 
     /// Like [`Self::chain`], up to a lost base.
-    #[doc(hidden)]
     pub fn with_bases<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a Snapshot> {
         let series = self.series(&snapshot.subject);
         std::iter::successors(Some(snapshot), move |it| {
@@ -75,7 +73,6 @@ impl Catalog {
 
 impl Manifest {
     /// Whether nothing in a snapshot's chain is known to be lost or damaged.
-    #[doc(hidden)]
     pub fn is_restorable(&self, catalog: &Catalog, snapshot: &Snapshot) -> bool {
         let is_intact = |it: &Snapshot| self.entry(it).is_none_or(|entry| !entry.damaged);
         catalog.chain(snapshot).is_some_and(|chain| chain.into_iter().all(is_intact))
@@ -83,7 +80,6 @@ impl Manifest {
 
     /// The snapshots on which a volume's next one may build, from the full one on. They are in the
     /// chain of its newest, so retention deletes none during the upload.
-    #[doc(hidden)]
     pub fn usable_bases<'a>(
         &self,
         catalog: &'a Catalog,

@@ -34,8 +34,6 @@ struct Instruction {
 }
 
 /// Turns an archive into a snapshot, which is full if the index is empty.
-#[doc(hidden)]
-#[non_exhaustive]
 pub struct Encoder<W> {
     index: ChunkIndex,
     output: W,
@@ -138,8 +136,6 @@ impl<W: Write> Write for Encoder<W> {
 }
 
 /// The archive of an incremental snapshot. It ends without an error only if it is the original.
-#[doc(hidden)]
-#[non_exhaustive]
 pub struct Decoder<R> {
     snapshot: R,
     bases: Vec<File>,

@@ -29,9 +29,7 @@ pub(super) const ID_BYTES: usize = 24;
 pub(super) type Entry = [u8; ID_BYTES + 8];
 
 /// The chunks of one chain.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ChunkIndex {
     pub(super) chunk_bytes: usize,
     /// From the full snapshot on.

@@ -28,13 +28,10 @@ pub use self::index::ChunkIndex;
 pub use self::trailer::{Flaws, Trailer, TrailerReader};
 
 /// The snapshots in a chain. A restore downloads each, and keeps it open.
-#[doc(hidden)]
 pub const CHAIN_MAX: usize = 64;
 
 /// Beside a volume's restore that is part of a stack's: other replicas' volumes of that name.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SeparateVolumes {
     /// Their nodes. The tasks there do not follow the restored copy.
     pub nodes: BTreeSet<Id<Node>>,
@@ -46,9 +43,7 @@ impl Record for SeparateVolumes {
 
 /// Beside a volume's restore: the present files must be backed up first. The node sends it with that
 /// upload, and the leader with its response if the files were saved.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SaveReplaced {
     /// The time for the command that undoes the restore. A stack's restore states its own.
     pub time: Option<skep_api::Time>,

@@ -16,10 +16,8 @@ const BYTES_MAX: usize = 1 << 20;
 const EXAMPLES_BYTES_MAX: usize = 300;
 
 /// The files that a backup lacks, or has in a state that they may never have had.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Flaws {
     pub count: u64,
     /// The first ones.
@@ -48,10 +46,8 @@ impl std::fmt::Display for Flaws {
 }
 
 /// The end of a volume's backup.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Trailer {
     pub volume: String,
     pub labels: BTreeMap<String, String>,
@@ -77,8 +73,6 @@ impl Trailer {
 }
 
 /// Passes an archive on, and finds its trailer.
-#[doc(hidden)]
-#[non_exhaustive]
 pub struct TrailerReader<R> {
     archive: R,
     tail: Vec<u8>,

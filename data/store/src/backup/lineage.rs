@@ -133,7 +133,6 @@ pub(super) fn mark_restored(directory: &Path) {
 }
 
 /// Precedes the filling of an empty volume from an image, whose files would hide a loss. Blocks.
-#[doc(hidden)]
 pub fn record_empty_volume(directory: &Path) -> io::Result<()> {
     VolumeReceipt::read(directory)?.write(directory);
     Ok(())

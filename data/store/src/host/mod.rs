@@ -63,7 +63,6 @@ pub trait Volumes: Send + Sync {
     fn restore(&self, name: &str, grant: &StorageGrant, archive: &mut dyn Read) -> Result<()>;
 
     /// Like [`Self::restore`]. It calls `save` last before it replaces the files, and fails with it.
-    #[doc(hidden)]
     fn restore_after(
         &self,
         name: &str,
@@ -75,45 +74,38 @@ pub trait Volumes: Send + Sync {
     }
 
     /// Writes a volume that no task uses, with its owner and labels, for [`Self::receive`].
-    #[doc(hidden)]
     fn send(&self, name: &str, _stream: &mut dyn Write) -> Result<()> {
         Err(Error::invalid(format!("this node cannot send volume {name}")))
     }
 
     /// Verifies and installs a volume. Other files of that name stay as another volume. Needs the
     /// context of a tokio runtime.
-    #[doc(hidden)]
     fn receive(&self, job: &skep_wire::pb::VolumeJob, _stream: &mut dyn Read) -> Result<()> {
         Err(Error::invalid(format!("this node cannot receive volume {}", job.volume)))
     }
 
     /// Fails unless the disk confirms all that the leader asks before a move.
-    #[doc(hidden)]
     fn check(&self, _job: &skep_wire::pb::VolumeCheckJob) -> Result<()> {
         Err(Error::invalid("this node cannot check its volumes"))
     }
 
     /// The bytes and the inodes that a copy of a volume takes. Blocks.
-    #[doc(hidden)]
     fn size(&self, _name: &str) -> [u64; 2] {
         [0; 2]
     }
 
     /// The directory that has a volume's `_data`, and room for the notes of its backups. Without
     /// one, each backup is full and has no lineage.
-    #[doc(hidden)]
     fn directory(&self, _name: &str) -> Option<PathBuf> {
         None
     }
 
     /// A volume's labels.
-    #[doc(hidden)]
     fn labels(&self, _name: &str) -> BTreeMap<String, String> {
         BTreeMap::new()
     }
 
     /// Gives a volume those of its backup's labels that it lacks. They never change its owner.
-    #[doc(hidden)]
     fn restore_labels(&self, _name: &str, _labels: BTreeMap<String, String>) -> Result<()> {
         Ok(())
     }

@@ -110,7 +110,6 @@ impl NodeStores {
     }
 
     /// The stores that refuse the writes of this node's tasks for lack of space.
-    #[doc(hidden)]
     pub fn full(&self) -> Vec<Id<StoreRecord>> {
         let table = self.home.table.borrow().clone();
         self.full.list(|store| {

@@ -69,9 +69,7 @@ async fn per_node(
     (catalog, home): &(Arc<Catalog>, Arc<Home>),
     identity: StoreIdentity,
 ) -> StoreResult<Id<StoreRecord>> {
-    let mut grant = NodeStoreGrant::default();
-    grant.identity = identity;
-    grant.size_bytes = 1 << 20;
+    let grant = NodeStoreGrant { identity, size_bytes: 1 << 20, ..Default::default() };
     let mut table = StoreTable::default();
     table.per_node.insert(Id::from_u128(9), [("default".to_owned(), grant.clone())].into());
     catalog.assign(Arc::new(table));
@@ -144,8 +142,7 @@ async fn a_per_node_store_survives_a_rejoin_and_goes_to_no_other_owner() {
     let tenants = per_node(&node, identity(&name, "ann")).await.unwrap();
     assert_ne!(tenants, second);
     let mut changed = node.0.changed.subscribe();
-    let mut tombstone = Tombstone::default();
-    tombstone.tenant = "ann".to_owned();
+    let tombstone = Tombstone { tenant: "ann".to_owned(), ..Default::default() };
     node.0.purge(&tombstone);
     changed.changed().await.unwrap();
     assert_eq!(Root(root.path().join("stores")).list().unwrap(), [second]);

@@ -166,7 +166,6 @@ impl super::Project {
 
 impl super::Service {
     /// Whether it stands for a server outside the swarm.
-    #[doc(hidden)]
     pub fn is_external(&self) -> bool {
         self.extensions.0.get("x-skep").is_some_and(|options| options.get("external").is_some())
             || self.deploy.labels.contains_key(skep_api::ExternalServer::LABEL)

@@ -39,7 +39,6 @@ impl SourceFiles {
     }
 
     /// Like [`Self::edited`], and writes `uploads`, which can have any content.
-    #[doc(hidden)]
     pub fn edited_with(
         &self,
         remove: &[String],
@@ -68,7 +67,6 @@ impl SourceFiles {
     }
 
     /// The paths whose content differs in `other`, or that only one of the two has.
-    #[doc(hidden)]
     pub fn changed_in<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a String> {
         let changed = self.0.iter().filter(|(path, data)| other.0.get(*path) != Some(data));
         changed.map(|(path, _)| path).chain(other.0.keys().filter(|path| !self.has(path)))

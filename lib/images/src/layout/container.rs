@@ -43,25 +43,21 @@ impl ProcessDefaults {
     }
 
     /// Whether `directory` is that of an interpreted app, or one above it.
-    #[doc(hidden)]
     pub fn has_sources_in(&self, directory: &str) -> bool {
         self.is_interpreter && std::path::Path::new(&self.directory).starts_with(directory)
     }
 
     /// Whether a Dockerfile gave the image its settings. `None` for a site or an app, which have none.
-    #[doc(hidden)]
     pub fn has_dockerfile(&self) -> Option<bool> {
         (self.is_interpreter || self.has_config).then_some(self.has_config)
     }
 
     /// Whether it has an interpreter of 0.5.0 or earlier, which relies on a read-only image.
-    #[doc(hidden)]
     pub fn predates_layers(&self) -> bool {
         self.is_interpreter && !self.fills_volumes
     }
 
     /// Whether its variables name an [entry script](skep_api::EntryScript).
-    #[doc(hidden)]
     pub fn has_entry_script(&self) -> bool {
         self.environment.contains_key(skep_api::variables::SKEP_ENTRY_SCRIPT)
     }

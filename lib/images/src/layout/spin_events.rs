@@ -65,11 +65,12 @@ pub(super) fn source(
 pub(super) fn broker(shared: &Table) -> Result<MqttBroker, String> {
     let settings = Settings::shared("mqtt", shared);
     settings.allow(&["address", "username", "password", "keep_alive_interval"])?;
-    let mut broker = MqttBroker::default();
-    broker.address = settings.required("address")?;
-    broker.username = settings.text("username")?.unwrap_or_default();
-    broker.password = settings.text("password")?.unwrap_or_default();
-    broker.keep_alive_secs = settings.number("keep_alive_interval", u16::MAX)?.unwrap_or_default();
+    let broker = MqttBroker {
+        address: settings.required("address")?,
+        username: settings.text("username")?.unwrap_or_default(),
+        password: settings.text("password")?.unwrap_or_default(),
+        keep_alive_secs: settings.number("keep_alive_interval", u16::MAX)?.unwrap_or_default(),
+    };
     Ok(broker)
 }
 

@@ -25,7 +25,6 @@ use std::path::PathBuf;
 
 /// Registry settings in addition to those of [`ImagesConfig`](crate::ImagesConfig).
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct RegistryOptions {
     /// Mirrors, tried in order before their registry: `[REGISTRY=]URL`. The default registry of a
     /// mirror is `docker.io`.

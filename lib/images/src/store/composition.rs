@@ -22,7 +22,6 @@ const COMPONENT: u8 = 4;
 const WIRING: [u8; 6] = [3, 5, 6, 7, 10, 11];
 
 /// The parts of a component.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Composition {
     /// What it says about itself; empty if Skep did not compose it.
@@ -66,7 +65,6 @@ impl Composition {
 
 impl ImageStore {
     /// The composition of an image that is here.
-    #[doc(hidden)]
     pub async fn composition(&self, name: &str) -> Result<Composition, ImageError> {
         let index = self.inner.index();
         let image = index.images.get(&Key(self.inner.find(&index, name)?));

@@ -42,7 +42,6 @@ type Packed = (Vec<u8>, (Vec<u8>, Vec<u8>));
 
 impl ImageSources {
     /// Names the lines of a site's `_headers` and `_redirects` that are not followed.
-    #[doc(hidden)]
     pub fn warnings(&self) -> Vec<String> {
         let mut all = self.base.is_none().then(|| self.files.rule_warnings()).into_iter().flatten();
         let mut shown = Vec::from_iter(all.by_ref().take(WARNINGS_MAX));

@@ -25,7 +25,6 @@ const CHUNK_BYTES: u64 = 1 << 20;
 const PREFIX_DIGITS: usize = 12;
 
 /// Sent beside a list of images: each description, and how its components' digests begin.
-#[doc(hidden)]
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageInterpreters(BTreeMap<String, BTreeSet<String>>);
 
@@ -43,7 +42,6 @@ impl ImageInterpreters {
 
 /// Sent beside the upload of an image without a name: it is only the interpreter of an image that is
 /// still being built.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpcomingInterpreter {
     /// The digest of the upload.
@@ -57,7 +55,6 @@ impl Record for UpcomingInterpreter {
 }
 
 /// The `file` among the interpreters that a release has installed with `binary`.
-#[doc(hidden)]
 pub fn installed_interpreter(binary: &Path, file: &str) -> Option<PathBuf> {
     // With uv's symbolic links, the binary runs from the unpacked wheel.
     let parent = binary.parent()?;
@@ -67,7 +64,6 @@ pub fn installed_interpreter(binary: &Path, file: &str) -> Option<PathBuf> {
 
 impl ImageStore {
     /// Writes an interpreter to a file that is removed when the result is dropped, or at the next start.
-    #[doc(hidden)]
     pub async fn receive_interpreter(
         &self,
         digest: Digest,
@@ -83,7 +79,6 @@ impl ImageStore {
     }
 
     /// The interpreters of those of `images` that are here.
-    #[doc(hidden)]
     pub async fn interpreters(&self, images: &[ImageInfo]) -> ImageInterpreters {
         let index = self.inner.index();
         let images = images.iter().filter_map(|image| index.images.get(&Key(image.digest)));

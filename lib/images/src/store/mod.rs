@@ -77,10 +77,6 @@ pub struct ImageStore {
     inner: Arc<Inner>,
 }
 
-// Released as unwind safe, which parking_lot's locks do not imply.
-impl std::panic::UnwindSafe for ImageStore {}
-impl std::panic::RefUnwindSafe for ImageStore {}
-
 /// The current target of a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resolved {

@@ -38,7 +38,6 @@ impl ImageStore {
 
     /// The same store, whose quota leaves out `replaceable`. After a load, the caller releases as many
     /// of those as it must.
-    #[doc(hidden)]
     pub fn replacing(&self, replaceable: BTreeSet<Digest>) -> Self {
         let Inner { shared, settings, tenant, stack_images, .. } = &*self.inner;
         let (shared, settings) = (shared.clone(), settings.clone());
@@ -67,7 +66,6 @@ impl ImageStore {
 
     /// What a tenant would be charged for those of `images` that are here: in all, and the part of that
     /// for interpreters and dependencies.
-    #[doc(hidden)]
     pub fn charge_of(&self, images: &BTreeSet<Digest>) -> (u64, u64) {
         let (total, bases) = self.inner.charges_of(&mut images.iter().copied());
         (total, bases.values().sum())

@@ -18,7 +18,6 @@ use crate::{Auth, ImageError, Progress, ProgressStep, Silent, Transfer};
 
 /// The result of resolving a name.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Resolution {
     /// The image.
     pub image: Resolved,

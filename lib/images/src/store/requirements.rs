@@ -13,7 +13,6 @@ const CLAIMED_MAX: usize = 64;
 
 /// What an image needs of the node that runs it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct Requirements {
     /// The imports of all its components.
     pub imports: Vec<String>,

@@ -53,7 +53,6 @@ impl Drop for SharedLayer {
 
 /// A component of an image.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RunnablePart {
     /// The digest of its WebAssembly.
     pub digest: Digest,
@@ -117,7 +116,6 @@ impl RunnableImage {
     }
 
     /// The directory that fills a new volume at the absolute `path`. Blocks.
-    #[doc(hidden)]
     pub fn volume_content(&self, path: &str) -> std::io::Result<Option<Dir>> {
         let files = self.parts.first().and_then(|part| part.files.as_deref()).map(|it| ("/", it));
         let mut roots = self.mount().into_iter().chain(files);
@@ -137,7 +135,6 @@ impl RunnableImage {
     }
 
     /// The digest and the directory of an interpreted app's dependencies.
-    #[doc(hidden)]
     pub fn dependencies(&self) -> Option<(Digest, &Path)> {
         let (_, layer) = self.mount.as_ref().filter(|_| self.defaults.is_interpreter())?;
         Some((layer.digest, layer.path.as_path()))
@@ -249,7 +246,6 @@ impl ImageStore {
     }
 
     /// The layers with the dependencies of the interpreted apps that are here.
-    #[doc(hidden)]
     pub fn dependency_layers(&self) -> Vec<Digest> {
         self.inner.index().images.values().filter_map(|image| Some(image.base?.0.0)).collect()
     }

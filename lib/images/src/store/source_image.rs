@@ -55,20 +55,18 @@ impl SourceImage {
     /// A static site. `fallback` is the file in `root` that is served for unknown pages. The
     /// rules of its `_headers` and `_redirects` apply, and those files are not served.
     pub fn site(root: &Path, fallback: Option<&str>) -> Self {
-        let mut site = StaticSite::default();
-        site.fallback = fallback.map(|path| path.trim_start_matches('/').to_owned());
+        let site =
+            StaticSite { fallback: fallback.map(|path| path.trim_start_matches('/').to_owned()) };
         Self(Content::Site { root: root.into(), site }, None)
     }
 
     /// A component, for [`Self::with_process`].
-    #[doc(hidden)]
     pub fn component(path: &Path) -> Self {
         Self(Content::Component(path.into()), None)
     }
 
     /// Adds `files` at the root, and defaults in the form of a container image's `config`. An
     /// interpreted app moves to their `WorkingDir`.
-    #[doc(hidden)]
     pub fn with_process(self, files: &Path, config: Value) -> Self {
         Self(self.0, Some(Process { files: files.into(), config }))
     }

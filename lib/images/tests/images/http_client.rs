@@ -30,8 +30,8 @@ async fn a_client_follows_only_its_redirects_and_trusts_only_its_roots() {
     let [first, other, untrusted] =
         [&trusted, &trusted, &unknown].map(|server| Fake::start_tls(server, server, respond));
     let plain = Fake::start(respond).await;
-    let mut options = HttpOptions::default();
-    options.tls = Roots::Pem(&trusted.cert.pem()).tls();
+    let mut options =
+        HttpOptions { tls: Roots::Pem(&trusted.cert.pem()).tls(), ..Default::default() };
     for (redirects, location, expected) in [
         (Redirects::default(), "/end".to_owned(), "307 Temporary Redirect"),
         (Redirects::WithinOrigin, "/end".to_owned(), "200 OK"),

@@ -136,9 +136,13 @@ async fn mirrors_come_first_and_get_no_credentials() {
     let basic = r#"www-authenticate: Basic realm="m""#;
     let (closed, _) = serve(move |_| Some(with_header("401 Unauthorized", basic, ""))).await;
     for (mirrors, uses_origin) in [(vec![&closed, &good], false), (vec![&closed], true)] {
-        let mut options = RegistryOptions::default();
-        options.mirrors =
-            mirrors.iter().map(|at| format!("{}=http://{}", origin.host, at.host)).collect();
+        let options = RegistryOptions {
+            mirrors: mirrors
+                .iter()
+                .map(|at| format!("{}=http://{}", origin.host, at.host))
+                .collect(),
+            ..Default::default()
+        };
         let test = TestStore::with(plain(), &options);
         let image = test.store.pull(&name, &auth(r#"{"password": "p"}"#), &Silent).await.unwrap();
         assert_eq!(image.tags, [name.as_str()]);

@@ -161,8 +161,8 @@ async fn certificates_and_insecure_registry_apply_only_to_the_host_and_port_that
         fs::create_dir_all(&directory).expect("created");
         fs::write(directory.join(file), pem).expect("written");
     };
-    let mut options = RegistryOptions::default();
-    options.certificate_dirs = vec![certs.path().to_owned()];
+    let options =
+        RegistryOptions { certificate_dirs: vec![certs.path().to_owned()], ..Default::default() };
     let name = format!("{}/web:1", registry.host);
     let pull = async |insecure: &[&Fake]| {
         let insecure_registries = insecure.iter().map(|fake| fake.host.clone()).collect();

@@ -246,8 +246,10 @@ async fn a_registry_with_an_authority_of_its_own_is_trusted_when_configured() {
     assert!(error.contains("cannot be reached: invalid peer certificate"), "{error}");
     assert!(error.contains("certificate authority"), "{error}");
 
-    let mut options = skep_images::RegistryOptions::default();
-    options.certificate_dirs = vec![file("certs.d")];
+    let options = skep_images::RegistryOptions {
+        certificate_dirs: vec![file("certs.d")],
+        ..Default::default()
+    };
     let own = file("certs.d").join(&registry.host);
     std::fs::create_dir_all(&own).expect("a directory");
     std::fs::copy(file("cert.pem"), own.join("ca.crt")).expect("copy");

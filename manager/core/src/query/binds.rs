@@ -32,7 +32,6 @@ pub(crate) fn refused<'a>(view: &'a View, task: &Task, node: &Node) -> Option<&'
 
 /// Fails if every node within the constraints of `spec` refuses one of its binds. `locate` returns the
 /// path that a source leads to on a node, as far as the caller knows, or `None` if it is missing there.
-#[doc(hidden)]
 pub fn check_binds(
     view: &View,
     spec: &ServiceSpec,

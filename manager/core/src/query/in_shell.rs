@@ -15,14 +15,12 @@ use crate::state::image_defaults::ImageDefaults;
 use crate::state::{NodeFaults, View};
 
 /// Whether the tasks of a service use the shell.
-#[doc(hidden)]
 pub fn runs_in_shell(service: &Service) -> bool {
     has_entry_script(&service.spec.task.component) || health_script(service).is_some()
 }
 
 /// Refuses a health script that is known not to run, and a service that an earlier release could not
 /// run, while one may lead.
-#[doc(hidden)]
 pub fn admit_shell_use(view: &View, service: &Service) -> Result<()> {
     admit_health_script(view, service).map_err(|error| Error {
         message: format!("service {}: {}", service.spec.name, error.message),
@@ -87,7 +85,6 @@ pub(crate) fn is_unchecked(view: &View, task: &Task) -> bool {
 }
 
 /// The warning for a service whose health script some tasks will not run.
-#[doc(hidden)]
 pub fn health_script_warning(view: &View, has_shell: bool, service: &Service) -> Option<String> {
     health_script(service)?;
     let cause = if !has_shell {
@@ -118,7 +115,6 @@ fn health_script(service: &Service) -> Option<Healthcheck> {
 }
 
 /// Whether a task cannot start without the shell.
-#[doc(hidden)]
 pub fn has_entry_script(component: &ComponentSpec) -> bool {
     let stated = component
         .env

@@ -69,9 +69,11 @@ impl<'a> Mounts<'a> {
     ) -> Self {
         let tenant = view.tenant_of_stack(stack);
         let owner = || tenant.map_or_else(|| stack.to_owned(), |tenant| tenant.volume_stack(stack));
-        let mut grant = StorageGrant::default();
-        grant.stack = (!stack.is_empty()).then(owner);
-        grant.tenant = tenant.map(Tenant::storage);
+        let grant = StorageGrant {
+            stack: (!stack.is_empty()).then(owner),
+            tenant: tenant.map(Tenant::storage),
+            ..Default::default()
+        };
         Self { view, service, spec, slot, stack, grant }
     }
 

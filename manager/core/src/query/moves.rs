@@ -100,7 +100,6 @@ impl VolumeMove {
     }
 }
 
-#[doc(hidden)]
 impl View {
     /// Fails while a volume of this name is being copied.
     pub fn check_volume_at_rest(&self, name: &str) -> Result<()> {
@@ -137,7 +136,6 @@ pub(crate) fn awaited(view: &View, task: &Task) -> Option<String> {
 }
 
 /// Whether a task waits for a move that has both of its nodes, or for its turn. That is progress, however long it takes.
-#[doc(hidden)]
 pub fn awaits_transfer(view: &View, task: &Task) -> bool {
     let is_under_way =
         |it: &VolumeMove| (it.stops_tasks() || it.is_queued) && !view.is_lost(it.from);

@@ -103,8 +103,7 @@ impl LabelReads {
     /// Their current values on `node`; `None` if nothing is read.
     pub(crate) fn freeze(&self, node: &Node) -> Option<FrozenLabels> {
         self.keys.first().filter(|_| !self.is_denied)?;
-        let mut frozen = FrozenLabels::default();
-        frozen.is_whole = self.keys.contains(&None);
+        let mut frozen = FrozenLabels { is_whole: self.keys.contains(&None), ..Default::default() };
         for (key, value) in &node.spec.labels {
             if frozen.is_whole || self.keys.contains(&Some(key.clone())) {
                 frozen.values.insert(key.clone(), value.clone());

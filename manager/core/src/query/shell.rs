@@ -7,19 +7,16 @@ use crate::state::View;
 
 impl View {
     /// The loaded shells of all versions. An image of a tenant is never one.
-    #[doc(hidden)]
     pub fn shells(&self) -> impl Iterator<Item = &Image> {
         self.images().filter(|image| tag(image).is_some() && image.meta.stack.is_empty())
     }
 
     /// Whether nodes have a shell to run, of any version.
-    #[doc(hidden)]
     pub fn has_shell(&self) -> bool {
         self.shells().next().is_some()
     }
 
     /// The shell with this digest, which every node may fetch.
-    #[doc(hidden)]
     pub fn shell_with(&self, digest: Digest) -> Option<&Image> {
         self.shells().find(|image| image.info.digest == digest)
     }

@@ -113,7 +113,6 @@ pub(crate) fn has_completed(view: &View, service: &Service) -> bool {
 }
 
 /// The sum of the runs that nodes have reported, if there are any.
-#[doc(hidden)]
 pub fn run_totals(view: &View, service: &Service) -> Option<RunTotals> {
     let mut totals = RunTotals::default();
     for (_, runs) in reports(view, service) {

@@ -118,7 +118,6 @@ impl Change {
     }
 
     /// The service that it creates or updates.
-    #[doc(hidden)]
     pub fn written_service(&self) -> Option<&Service> {
         if let Object::Service(service) = self.written()? { Some(service) } else { None }
     }

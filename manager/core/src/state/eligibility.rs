@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::panic::RefUnwindSafe;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -71,9 +70,6 @@ struct Known {
     summaries: OnceLock<Vec<NodeSummary>>,
     fields: Mutex<BTreeMap<FieldKey, Arc<Field>>>,
 }
-
-// Keeps `View` unwind safe. A panic can only leave a cache entry missing.
-impl RefUnwindSafe for Known {}
 
 impl Fields {
     /// All nodes, by id.

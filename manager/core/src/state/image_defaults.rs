@@ -10,7 +10,6 @@ use crate::state::path;
 
 /// The settings of an image that managers apply.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ImageDefaults {
     /// Its `HEALTHCHECK`; the default value if it has none.
     #[serde(with = "StoredHealthcheck")]
@@ -18,11 +17,9 @@ pub struct ImageDefaults {
     /// The path of each `VOLUME`.
     pub volumes: Vec<String>,
     /// Whether the image has files at one of them, which a node of 0.5.0 would hide.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fills_volumes: bool,
     /// Whether its variables name an entry script, which a node of 0.6.0 would skip.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_entry_script: bool,
 }

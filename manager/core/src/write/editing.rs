@@ -114,7 +114,6 @@ pub fn saves(view: &View, service: &Service) -> BTreeSet<Digest> {
 }
 
 /// Refuses quotas with which `tenant` could not keep saving. `saves` has one for each editable service.
-#[doc(hidden)]
 pub fn check_room_for_saves(tenant: &Tenant, saves: &[Save]) -> Result<()> {
     let disk: u64 = saves.iter().map(|save| save.base_bytes + SAVES_AT_ONCE * save.bytes).sum();
     let (mib, images) = (disk.div_ceil(Bytes::mib(1).0), saves.len() as u64);
@@ -137,7 +136,6 @@ pub fn check_room_for_saves(tenant: &Tenant, saves: &[Save]) -> Result<()> {
 }
 
 /// Whether a remix leaves out this file, because files of its kind hold variables or passwords.
-#[doc(hidden)]
 pub fn is_private(path: &str, text: Option<&str>) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path).to_lowercase();
     let has = |word: &str| text.is_some_and(|text| text.to_lowercase().contains(word));

@@ -28,7 +28,6 @@ mod released;
 pub mod replication;
 pub(crate) mod resubmission;
 pub(crate) mod revise;
-#[doc(hidden)]
 pub mod revision;
 pub(crate) mod rollback_workload;
 pub(crate) mod routes;

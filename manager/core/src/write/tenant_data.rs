@@ -60,13 +60,11 @@ impl View {
     }
 
     /// The component of a node's tasks that is of this image.
-    #[doc(hidden)]
     pub fn component_on(&self, node: Id<Node>, image: Digest) -> Option<&ComponentSpec> {
         self.users_on(node, image).next().map(|(_, component)| component)
     }
 
     /// Whether a node runs the image for anyone except `owner`. `None` stands for the administrators.
-    #[doc(hidden)]
     pub fn has_other_user(&self, node: Id<Node>, image: Digest, owner: Option<&Tenant>) -> bool {
         let owner = owner.map(|tenant| &tenant.name);
         self.users_on(node, image)

@@ -116,11 +116,13 @@ pub(crate) fn grant(view: &View, task: &Task) -> Option<TriggerGrant> {
     view.get::<ServiceTriggers>(&key)?.of_task(view, task)?;
     let settings = view.task_settings(task)?;
     let sleeps = crate::query::tasks::sleeps(&view.service_settings(view.service(task.service)?));
-    let mut grant = TriggerGrant::default();
-    grant.delivers_to_all = settings.delivers_to_all;
-    grant.attempts = settings.message_attempts.unwrap_or(TriggerGrant::ATTEMPTS_DEFAULT);
-    grant.outlasts_outages = settings.message_attempts.is_none();
-    grant.load_reports = sleeps.map(|sleeps| (sleeps.idle, sleeps.wait));
+    let mut grant = TriggerGrant {
+        delivers_to_all: settings.delivers_to_all,
+        attempts: settings.message_attempts.unwrap_or(TriggerGrant::ATTEMPTS_DEFAULT),
+        outlasts_outages: settings.message_attempts.is_none(),
+        load_reports: sleeps.map(|sleeps| (sleeps.idle, sleeps.wait)),
+        ..Default::default()
+    };
     if let Some(status) = view.get::<TriggerStatus>(&key) {
         share(status, task, &mut grant);
     }

@@ -281,8 +281,8 @@ impl pb::invitations_server::Invitations for Control {
         request: Request<pb::ByName>,
     ) -> RpcResult<pb::UpdateInvitationResponse> {
         let control = self.current_for_caller(request.extensions(), "CloseInvitation").await?;
-        let mut update = pb::UpdateInvitationRequest::default();
-        update.name = request.into_inner().name;
+        let update =
+            pb::UpdateInvitationRequest { name: request.into_inner().name, ..Default::default() };
         answer(Box::pin(control.0.change_invitation(update, LinkChange::Close)).await)
     }
 

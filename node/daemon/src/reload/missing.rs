@@ -20,7 +20,7 @@ use rustix::process::{Signal, getpid, kill_process};
 use skep_api::{NodeCondition, NodeConditions};
 
 use super::{can_fall_back, failure, is_restart};
-use crate::config::{Listen, NodeConfig, NodeOptions};
+use crate::config::{Listen, NodeConfig};
 
 /// A file may come from a disk or a service that starts after the daemon.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
@@ -49,7 +49,7 @@ fn describe(path: &Path, feature: &str) -> String {
 }
 
 /// Drops each setting whose file is gone.
-pub(crate) fn omit(config: &mut NodeConfig, options: &mut NodeOptions) {
+pub(crate) fn omit(config: &mut NodeConfig) {
     if failure().is_some() {
         config.allow_binds.retain(|path| !note(path, "it"));
     } else if !boots_as_member(&config.data_root) {
@@ -58,7 +58,7 @@ pub(crate) fn omit(config: &mut NodeConfig, options: &mut NodeOptions) {
         note(path, "the cache for an offline start");
     }
     config.registry_cas.retain(|path| !note(path, "that registry authority"));
-    options.acme_dns_hook.take_if(|path| note(path, "DNS challenges"));
+    config.acme_dns_hook.take_if(|path| note(path, "DNS challenges"));
     let tls = config.tls.iter().flat_map(|tls| [&tls.ca, &tls.cert, &tls.key]);
     if tls.filter(|path| note(path, "-H tcp:// and --ui-addr")).count() > 0 {
         config.listen.retain(|listen| matches!(listen, Listen::Unix(_)));
@@ -67,7 +67,6 @@ pub(crate) fn omit(config: &mut NodeConfig, options: &mut NodeOptions) {
 }
 
 /// Whether the daemon in `data_root` boots without the access log at `path`.
-#[doc(hidden)]
 pub fn omits_access_log(path: &Path, data_root: &Path) -> bool {
     let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
     directory.is_some_and(|it| boots_as_member(data_root) && note(it, "its access log"))

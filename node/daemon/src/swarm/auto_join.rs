@@ -7,7 +7,7 @@ use std::time::Duration;
 use skep_api::membership::JoinToken;
 use skep_api::{Availability, Error, Result, decode_text};
 
-use crate::NodeOptions;
+use crate::JoinSettings;
 use crate::identity::{download_root, remote_address};
 use crate::swarm::{Join, State, Swarm};
 
@@ -16,32 +16,32 @@ const RETRY_STEP: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// Finds settings that no retry can fix. They stop no daemon, because a member does not need them.
-pub(crate) fn check(options: &NodeOptions) -> Result<()> {
-    options.join.iter().try_for_each(|addr| remote_address(addr).map(drop))?;
-    match (&options.join_token, &options.join_token_file) {
+pub(crate) fn check(settings: &JoinSettings) -> Result<()> {
+    settings.managers.iter().try_for_each(|addr| remote_address(addr).map(drop))?;
+    match (&settings.token, &settings.token_file) {
         (None, None) => Ok(()),
         (Some(_), Some(_)) => Err(Error::invalid("join-token and join-token-file are both set")
             .hint("remove one of them")),
-        _ if options.join.is_empty() => {
+        _ if settings.managers.is_empty() => {
             Err(Error::invalid("a join token is set without a manager")
                 .hint("also set `join` to a manager's address, such as manager.example:2377"))
         }
-        (Some(_), None) => token(options).map(drop),
+        (Some(_), None) => token(settings).map(drop),
         (None, Some(_)) => Ok(()),
     }
 }
 
 /// The result of [`check`], for the log and `skep info`.
-pub(crate) fn settings_warning(options: &NodeOptions) -> Option<String> {
-    check(options).err().map(|error| format!("invalid join settings: {}", with_hint(&error)))
+pub(crate) fn settings_warning(settings: &JoinSettings) -> Option<String> {
+    check(settings).err().map(|error| format!("invalid join settings: {}", with_hint(&error)))
 }
 
 /// Tries until the node is in a swarm. It does not rejoin after a later `swarm leave`.
 pub(crate) async fn run(swarm: &Arc<Swarm>) -> Infallible {
-    if let Some(warning) = settings_warning(&swarm.machine().options) {
+    if let Some(warning) = settings_warning(&swarm.machine().config.join) {
         tracing::warn!("{warning}");
     }
-    let (managers, mut pause) = (&swarm.machine().options.join, Duration::ZERO);
+    let (managers, mut pause) = (&swarm.machine().config.join.managers, Duration::ZERO);
     for manager in managers.iter().cycle() {
         if !matches!(*swarm.state().await, State::Outside) {
             break;
@@ -62,7 +62,7 @@ pub(crate) async fn run(swarm: &Arc<Swarm>) -> Infallible {
 }
 
 async fn join(swarm: &Arc<Swarm>, manager: &str) -> Result<()> {
-    let (token, remote_addr) = (token(&swarm.machine().options)?, remote_address(manager)?);
+    let (token, remote_addr) = (token(&swarm.machine().config.join)?, remote_address(manager)?);
     // A join blocks the node's API, so it starts only once the manager responds.
     download_root(&remote_addr, &token).await?;
     let (advertise_addr, listen_addr) = Default::default();
@@ -78,14 +78,14 @@ fn with_hint(error: &Error) -> String {
 }
 
 /// The file is read for each attempt, because provisioning may write it later.
-fn token(options: &NodeOptions) -> Result<JoinToken> {
+fn token(settings: &JoinSettings) -> Result<JoinToken> {
     let parse = |bytes: &[u8], origin: &dyn std::fmt::Display| {
         decode_text(bytes).ok().and_then(|text| text.trim().parse().ok()).ok_or_else(|| {
             Error::invalid(format!("{origin} does not contain a valid join token"))
                 .hint("`skep swarm join-token -q worker` on a manager prints one")
         })
     };
-    match (&options.join_token, &options.join_token_file) {
+    match (&settings.token, &settings.token_file) {
         (Some(token), _) => parse(token.expose(), &"join-token"),
         (None, Some(path)) => match std::fs::read(path) {
             Ok(bytes) => parse(&bytes, &path.display()),

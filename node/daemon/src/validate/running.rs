@@ -13,7 +13,7 @@ use skep_api::{Error, Result, RoutePorts};
 use skep_worker::sockets;
 use tokio::net::TcpSocket;
 
-use crate::config::{Listen, NodeConfig, NodeOptions};
+use crate::config::{Listen, NodeConfig};
 use crate::swarm::addressing;
 use crate::{addr, data_directory};
 
@@ -40,7 +40,6 @@ pub fn check_ingress(
 /// Does nothing unless the parent process is a daemon that is about to restart.
 pub(super) fn check_for_parent(
     config: &NodeConfig,
-    options: &NodeOptions,
     mut listeners: Vec<(&str, SocketAddr)>,
 ) -> Result<()> {
     let parent = std::os::unix::process::parent_id();
@@ -57,7 +56,7 @@ pub(super) fn check_for_parent(
         }
     }
     if let Ok(Some(place)) = data_directory::read_place(&config.data_root) {
-        let [advertise, listen] = addressing::changed_flags(Some(&place), options);
+        let [advertise, listen] = addressing::changed_flags(Some(&place), &config.join);
         if !listen.is_empty() {
             listeners.push(("--listen-addr", addr::listen(&listen)?));
         }

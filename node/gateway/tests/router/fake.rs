@@ -454,6 +454,7 @@ serves! {
         disk_usage(pb::DiskUsageRequest) -> pb::DiskUsageResponse,
     }
     refuses {
+        list_local_copies(pb::ListEarlierCopiesRequest) -> pb::EarlierCopies,
         restore_swarm(Streaming<pb::RestoreSwarmRequest>) -> pb::InitSwarmResponse,
         load_image(Streaming<pb::LoadImageRequest>) -> pb::LoadImageResponse,
         load_images(Streaming<pb::Chunk>) -> pb::LoadImagesResponse,

@@ -89,7 +89,6 @@ impl TenantRuntime {
 
     /// Like [`Self::prepare_shared`], but it takes an interpreter's baseline code rather than wait.
     #[cfg(feature = "compiler")]
-    #[doc(hidden)]
     pub async fn prepare_baseline(
         &self,
         component: Digest,
@@ -211,7 +210,6 @@ impl ConfinedImage {
     }
 
     /// Whether it has baseline code.
-    #[doc(hidden)]
     pub fn is_baseline(&self) -> bool {
         self.parts.iter().any(|part| part.spec.tier == Tier::Baseline)
     }

@@ -212,8 +212,7 @@ mod tests {
             ((true, false), None, true, Some("Landlock")),
             ((false, true), Some(6), false, Some("seccomp")),
         ] {
-            let mut grant = TenantGrant::default();
-            grant.name = "ada".to_owned();
+            let mut grant = TenantGrant { name: "ada".to_owned(), ..Default::default() };
             (grant.require_landlock, grant.require_seccomp) = required;
             let error = check_requirements(&grant, Confinement { landlock, seccomp }).err();
             let message = |name| format!("tenant ada requires {name}, which this node lacks");

@@ -42,7 +42,6 @@ impl ConfinedRequestPermit {
     }
 
     /// See [`Visit::forwarded`](crate::Visit::forwarded).
-    #[doc(hidden)]
     #[must_use]
     pub fn forwarded(mut self) -> Self {
         self.is_forwarded = true;

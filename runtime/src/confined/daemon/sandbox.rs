@@ -142,13 +142,11 @@ impl ConfinedSandbox {
     }
 
     /// See [`Sandbox::spawn`](crate::Sandbox::spawn).
-    #[doc(hidden)]
     pub async fn spawn(&self, request: crate::ChildRequest) -> Result<crate::Child, Error> {
         super::spawn::spawn(&self.0, request).await
     }
 
     /// The runtime of its tenant.
-    #[doc(hidden)]
     pub fn tenant(&self) -> &TenantRuntime {
         &self.0.runtime
     }
@@ -164,7 +162,6 @@ impl ConfinedSandbox {
     }
 
     /// The paths of some files in its writable layer, as the untrusted process reports them.
-    #[doc(hidden)]
     pub fn written_files(&self) -> Vec<String> {
         let state = self.0.state.lock();
         let paths = state.status.written_files.iter().take(WRITTEN_FILES_MAX);
@@ -172,7 +169,6 @@ impl ConfinedSandbox {
     }
 
     /// How the latest run of each cron trigger has ended, as the untrusted process reports it.
-    #[doc(hidden)]
     pub fn cron_outcomes(&self) -> Vec<CronOutcome> {
         self.0.state.lock().status.cron_outcomes.clone()
     }
@@ -188,11 +184,10 @@ impl ConfinedSandbox {
             let (_, stream) = task.send(Command::Copy(transfer, path))?;
             Some(Exchange { stream, tokio: tokio.clone(), _guard })
         };
-        FileTree(self.0.launch.tree.clone(), Some(std::panic::AssertUnwindSafe(Arc::new(start))))
+        FileTree(self.0.launch.tree.clone(), Some(Arc::new(start)))
     }
 
     /// See [`Sandbox::profile`](crate::Sandbox::profile). The daemon does not parse the batches.
-    #[doc(hidden)]
     pub fn profile(&self) -> BoxStream<'static, Vec<u8>> {
         let opened = self.0.send(Command::Profile).map(|(_, it)| (Arc::downgrade(&self.0), it));
         Box::pin(unfold(opened, |opened| async move {

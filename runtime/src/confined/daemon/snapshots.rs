@@ -65,7 +65,6 @@ struct Sink(Mutex<Option<Vec<u8>>>);
 impl Tenants {
     /// The snapshot for a task with the `digests` of an interpreter and of the layer that is unpacked
     /// at `dependencies` while `image` lives.
-    #[doc(hidden)]
     pub async fn snapshot(
         &self,
         tenant: Option<&TenantRuntime>,

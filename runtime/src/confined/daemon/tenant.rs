@@ -22,7 +22,6 @@ const LOG_NOTICE_PERIOD: Duration = Duration::from_secs(1);
 
 /// What a tenant has used on a node since the node started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TenantLoad {
     /// The tenant's name.
     pub name: String,

@@ -15,14 +15,11 @@ const PART_BYTES_MAX: usize = 255;
 const PARTS_MAX: usize = 64;
 
 /// The interface's errors are texts.
-#[doc(hidden)]
 pub type BlobResult<T> = Result<T, String>;
 /// It must not be polled after its end or an error.
-#[doc(hidden)]
 pub type BlobStream<T> = BoxStream<'static, BlobResult<T>>;
 
 /// The containers of one task.
-#[doc(hidden)]
 #[async_trait]
 pub trait Blobs: Send + Sync {
     /// Describes a container or an object, if it exists.
@@ -46,7 +43,6 @@ pub trait Blobs: Send + Sync {
 }
 
 /// An object that is being written. Dropping it stores nothing.
-#[doc(hidden)]
 #[async_trait]
 pub trait BlobWriter: Send {
     async fn write(&mut self, piece: Bytes) -> BlobResult<()>;
@@ -56,7 +52,6 @@ pub trait BlobWriter: Send {
 }
 
 /// A change without content. Deleting what does not exist succeeds.
-#[doc(hidden)]
 #[derive(Serialize, Deserialize)]
 pub enum BlobChange {
     CreateContainer(BlobKey),
@@ -66,7 +61,6 @@ pub enum BlobChange {
     Move(BlobKey, BlobKey),
 }
 
-#[doc(hidden)]
 #[derive(Default, Serialize, Deserialize)]
 pub struct BlobInfo {
     pub size: u64,
@@ -75,7 +69,6 @@ pub struct BlobInfo {
 }
 
 /// `CONTAINER` or `CONTAINER/OBJECT`, as a path that stays beneath its root. Decoding checks it too.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct BlobKey(String);
@@ -138,7 +131,6 @@ impl TryFrom<String> for BlobKey {
 }
 
 /// Copies an object by reading and writing it.
-#[doc(hidden)]
 pub async fn copy_blob(blobs: &dyn Blobs, from: BlobKey, to: BlobKey) -> BlobResult<()> {
     let (_, mut pieces) = blobs.read(from, 0, u64::MAX).await?;
     let mut writer = blobs.create(Some(to.clone())).await?;

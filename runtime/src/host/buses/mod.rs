@@ -5,7 +5,6 @@
 
 mod gpio;
 mod i2c;
-#[doc(hidden)]
 pub mod protocol;
 
 use std::net::SocketAddr;

@@ -1,5 +1,4 @@
 //! The calls to a device. A connection to its address carries one request, and one response.
-#![allow(missing_docs, reason = "`wit/bus/devices.wit` describes these types")]
 
 use std::io;
 

@@ -11,14 +11,10 @@ use tokio_util::sync::DropGuard;
 use crate::{Console, Outcome, OutputStream};
 
 /// The shell's compiled code, for a task in the daemon or for one in a confined process.
-#[doc(hidden)]
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct ShellCode(pub(crate) Arc<dyn Any + Send + Sync>);
 
 /// A command to run beside a task.
-#[doc(hidden)]
-#[non_exhaustive]
 pub struct ChildRequest {
     /// The shell, which looks up the first argument. With `None`, the task's own component gets the
     /// arguments after its program's name.
@@ -34,8 +30,6 @@ pub struct ChildRequest {
 }
 
 /// A running child. Dropping it kills the child and its descendants.
-#[doc(hidden)]
-#[non_exhaustive]
 pub struct Child {
     outcome: watch::Receiver<Option<Outcome>>,
     signal: Box<dyn Fn(u8) + Send + Sync>,
@@ -43,9 +37,7 @@ pub struct Child {
 }
 
 /// A console without input that keeps the start of the output.
-#[doc(hidden)]
 #[derive(Default)]
-#[non_exhaustive]
 pub struct CapturedOutput(Mutex<Vec<u8>>);
 
 impl ChildRequest {

@@ -16,7 +16,6 @@ mod stat;
 mod tests;
 
 use std::io::{self, Read, Write};
-use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -43,7 +42,7 @@ const PATH_MEMORY_MAX: usize = 64 << 20;
 const PATH_OVERHEAD: usize = 64;
 
 /// The files of a task or a volume, accessed from outside the sandbox.
-pub struct FileTree(pub(crate) Arc<Tree>, pub(crate) Option<AssertUnwindSafe<Remote>>);
+pub struct FileTree(pub(crate) Arc<Tree>, pub(crate) Option<Remote>);
 
 impl FileTree {
     /// A host directory, mounted at `/`.
@@ -83,7 +82,6 @@ impl FileTree {
     }
 
     /// Like [`Self::create_file`], but an existing file stays as it is until [`TaskFile::finish`].
-    #[doc(hidden)]
     pub async fn replace_file(&self, path: &str) -> Result<TaskFile, Error> {
         if let Some(exchange) = self.delegate(Transfer::Replace, path)? {
             return TaskFile::remote(path, exchange).await;
@@ -170,7 +168,6 @@ impl FileTree {
 
     /// Like [`Self::back_up`]. Only files that changed after `copies_since` are read from a copy.
     /// Returns whether another one changed while it was read.
-    #[doc(hidden)]
     pub fn back_up_live(
         &self,
         copies_since: Option<SystemTime>,
@@ -222,7 +219,7 @@ impl FileTree {
 
     /// Starts the transfer in the task's confined process, if it has one and the path is in no volume.
     fn delegate(&self, transfer: Transfer, path: &str) -> Result<Option<Exchange>, Error> {
-        let Some(AssertUnwindSafe(start)) = &self.1 else { return Ok(None) };
+        let Some(start) = &self.1 else { return Ok(None) };
         match self.0.find(&split(&normalize(path).unwrap_or_default())) {
             Found::Missing | Found::Directory(_, None) => {}
             Found::MountPath(place) | Found::Directory(_, Some(place))

@@ -53,7 +53,6 @@ struct Writer(Volume, Arc<Partial>);
 type Walk = Vec<(ReadDir, String, Arc<Opened>)>;
 
 /// Deletes the uploads that a crash has left in a task's volume. Blocks.
-#[doc(hidden)]
 pub fn delete_abandoned_blobs(mounts: &[PlanDir]) {
     let mount = mounts.iter().find(|it| it.path == BLOBS_DIRECTORY && !it.read_only);
     let Some(PlanDirSource::HostDir(root, space)) = mount.map(|it| &it.source) else { return };

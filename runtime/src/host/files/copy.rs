@@ -52,10 +52,6 @@ impl Drop for TaskFile {
     }
 }
 
-// Released as unwind safe, which parking_lot's locks do not imply.
-impl std::panic::UnwindSafe for TaskFile {}
-impl std::panic::RefUnwindSafe for TaskFile {}
-
 pub(super) enum Opened {
     Host(Arc<std::fs::File>, Arc<Space>),
     Memory(Arc<Open>),
@@ -244,7 +240,6 @@ impl TaskFile {
     }
 
     /// Completes a replacement, so that it survives a power loss.
-    #[doc(hidden)]
     pub async fn finish(mut self) -> Result<(), Error> {
         if let Opened::Remote(exchange) = &self.place {
             return exchange.finish().await;

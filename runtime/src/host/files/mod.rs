@@ -67,7 +67,6 @@ pub use resolve::PATH_MAX;
 pub use space::Space;
 pub(crate) use space::{Capacity, ModeChange, SpaceLease};
 pub(crate) use tree::Tree;
-#[doc(hidden)]
 pub use writable::WritableLayer;
 
 /// One instance's files.

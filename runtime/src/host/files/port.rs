@@ -6,7 +6,6 @@
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -27,7 +26,7 @@ use crate::{Network, NetworkError, PipeReader, PipeWriter};
 
 /// Where a virtual file leads, and what the task may do there.
 pub(super) struct Port {
-    network: AssertUnwindSafe<Arc<dyn Network>>,
+    network: Arc<dyn Network>,
     address: SocketAddr,
     allowed: DescriptorFlags,
 }
@@ -58,7 +57,7 @@ impl Port {
         }
         // Every TCP port of the address leads there.
         let address = SocketAddr::new(Device::address(index), 1);
-        Self { network: AssertUnwindSafe(network), address, allowed }
+        Self { network, address, allowed }
     }
 
     pub(super) async fn open(
@@ -69,12 +68,11 @@ impl Port {
         if !self.allowed.contains(flags & (DescriptorFlags::READ | DescriptorFlags::WRITE)) {
             return Err(ErrorCode::Access.into());
         }
-        let connection =
-            self.network.0.connect(self.address).await.map_err(|error| match error {
-                NetworkError::AccessDenied => ErrorCode::Access,
-                NetworkError::AddressInUse | NetworkError::LimitReached => ErrorCode::Busy,
-                _ => ErrorCode::NoDevice,
-            })?;
+        let connection = self.network.connect(self.address).await.map_err(|error| match error {
+            NetworkError::AccessDenied => ErrorCode::Access,
+            NetworkError::AddressInUse | NetworkError::LimitReached => ErrorCode::Busy,
+            _ => ErrorCode::NoDevice,
+        })?;
         let (mut reader, writer) = connection.pipe.into_split();
         if !flags.contains(DescriptorFlags::READ) {
             reader.close();

@@ -61,10 +61,6 @@ pub struct Space {
     is_measuring: watch::Sender<bool>,
 }
 
-// Released as unwind safe, which parking_lot's locks do not imply.
-impl std::panic::UnwindSafe for Space {}
-impl std::panic::RefUnwindSafe for Space {}
-
 /// A queued or running measurement. Dropping it wakes the writers.
 struct Measurement(Arc<Space>);
 
@@ -175,7 +171,6 @@ impl Space {
     }
 
     /// The space of a subdirectory at `path` that does not exist yet. It takes no descriptor.
-    #[doc(hidden)]
     pub fn of_subdirectory(&self, path: PathBuf, limit: Bytes) -> Arc<Self> {
         let (limit, directories) = (Some(limit), Some(vec![path]));
         Arc::new(Self {
@@ -188,7 +183,6 @@ impl Space {
     }
 
     /// Reserves the room for a new entry with that much content.
-    #[doc(hidden)]
     pub async fn reserve_entry(self: &Arc<Self>, bytes: u64) -> std::io::Result<()> {
         let of_name = if self.has_quota() { BYTES_PER_NAME } else { BLOCK_COST };
         Ok(self.take(bytes.saturating_add(of_name)).await?)

@@ -24,7 +24,6 @@ pub(super) const BYTES_PER_NAME: u64 = 16 << 10;
 const NAMES_MIN: u64 = 64;
 
 /// Holds what a task writes outside its mounts. Its first write creates the directory.
-#[doc(hidden)]
 pub struct WritableLayer {
     /// Its directory is the parent of the layer's.
     pub(crate) space: Arc<Space>,
@@ -38,10 +37,6 @@ pub struct WritableLayer {
     shared: Mutex<BTreeMap<String, Arc<RwLock<State>>>>,
     _owner: Box<dyn Any + Send + Sync>,
 }
-
-// Part of types that were released as unwind safe.
-impl std::panic::UnwindSafe for WritableLayer {}
-impl std::panic::RefUnwindSafe for WritableLayer {}
 
 /// A blocking call must not wait for a measurement. Its caller does, and then repeats it.
 #[derive(Debug, thiserror::Error)]

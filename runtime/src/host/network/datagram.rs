@@ -134,9 +134,6 @@ struct Queue {
     state: Mutex<State>,
 }
 
-// Released types are unwind safe, which parking_lot's locks do not imply.
-impl std::panic::RefUnwindSafe for Queue {}
-
 #[derive(Debug, Default)]
 struct State {
     waiting: VecDeque<Datagram>,

@@ -41,7 +41,6 @@ impl ListenerHandle {
     }
 
     /// Like [`Self::offer`], and sets `accepted` once the guest has accepted the connection.
-    #[doc(hidden)]
     pub fn offer_and_note(
         &self,
         connection: Connection,
@@ -156,9 +155,6 @@ struct Queue {
     addr: SocketAddr,
     state: Mutex<State>,
 }
-
-// Released types are unwind safe, which parking_lot's locks do not imply.
-impl std::panic::RefUnwindSafe for Queue {}
 
 #[derive(Debug, Default)]
 struct State {

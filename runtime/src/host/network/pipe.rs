@@ -41,7 +41,6 @@ pub struct PipeReader(Arc<Channel>);
 pub struct PipeWriter(Arc<Channel>);
 
 /// The unread bytes of one direction. It does not keep the connection alive.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Backlog(Weak<Channel>);
 
@@ -114,7 +113,6 @@ impl PipeReader {
         self.0.lock().take(size)
     }
 
-    #[doc(hidden)]
     pub fn backlog(&self) -> Backlog {
         Backlog(Arc::downgrade(&self.0))
     }
@@ -292,9 +290,6 @@ impl AsyncWrite for Pipe {
 /// One direction.
 #[derive(Debug, Default)]
 struct Channel(Mutex<State>);
-
-// Released types are unwind safe, which parking_lot's locks do not imply.
-impl std::panic::RefUnwindSafe for Channel {}
 
 #[derive(Debug, Default)]
 struct State {

@@ -40,7 +40,6 @@ pub trait Telemetry: Send + Sync {
 
 /// A kind of telemetry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum TelemetrySignal {
     /// Spans.
     Traces,

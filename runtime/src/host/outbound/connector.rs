@@ -13,7 +13,6 @@ use crate::host::network::destinations_of;
 use crate::host::outbound::{Destinations, tls};
 use crate::{Network, NetworkError, Pipe, Plan};
 
-#[doc(hidden)]
 pub struct ServerConnector {
     network: Arc<dyn Network>,
     destinations: Destinations,

@@ -146,11 +146,15 @@ mod tests {
 
     /// `api` reads `key` and `url`, `proxy` uses `host` as an allowed host, and `site` has files.
     fn app() -> App {
-        let mut app = App::default();
-        app.variables =
-            ["key", "url", "host"].map(|name| (name.into(), AppVariable::default())).into();
-        app.components =
-            ["api", "proxy", "site"].map(|id| AppComponent::new(id, Digest([0; 32]))).into();
+        let mut app = App {
+            variables: ["key", "url", "host"]
+                .map(|name| (name.into(), AppVariable::default()))
+                .into(),
+            components: ["api", "proxy", "site"]
+                .map(|id| AppComponent::new(id, Digest([0; 32])))
+                .into(),
+            ..Default::default()
+        };
         app.components[0].variables.insert("db".into(), "{{url}}?key={{ key }}".into());
         app.components[1].allowed_hosts.push("https://{{ host }}".into());
         app.components[1].environment.insert("URL".into(), "default".into());

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The addresses at which a task's network serves its upstreams.
-#[doc(hidden)]
 pub fn upstream_addresses() -> impl Iterator<Item = IpAddr> {
     (1..u8::MAX).map(|last| Ipv4Addr::new(169, 254, 4, last).into())
 }

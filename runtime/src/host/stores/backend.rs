@@ -113,7 +113,6 @@ pub struct SqlRows {
 
 /// Why a call to a store failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
-#[non_exhaustive]
 pub enum StoreError {
     /// The task's service declares no store with that name.
     #[error("no such store")]

@@ -47,7 +47,6 @@ struct FoundLog {
     pages: BTreeSet<u64>,
 }
 
-#[doc(hidden)]
 impl PageSums {
     /// Gives a database that is not open its checksums, unless it has them. Those of the pages
     /// beyond `known_bytes` stay unknown.

@@ -48,7 +48,6 @@ pub struct SqlDisk {
 
 /// The limits of one call.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct SqlDiskLimits {
     /// The size of all temporary files of the database.
     pub temporary_bytes: u64,

@@ -19,7 +19,6 @@ const LANDLOCK: ABI = ABI::V9;
 
 /// The kernel mechanisms that confine a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Confinement {
     /// Landlock's ABI version.
     pub landlock: Option<u32>,
@@ -29,7 +28,6 @@ pub struct Confinement {
 
 /// What a confined process may do beneath a directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum DirectoryAccess {
     /// Read.
     Read,
@@ -106,7 +104,6 @@ pub(crate) fn close_inherited_descriptors() -> io::Result<()> {
 }
 
 /// Lets `command` inherit only the standard three descriptors and those that are `kept`.
-#[doc(hidden)]
 #[expect(unsafe_code, reason = "inherited descriptors have no owner")]
 pub fn withhold_descriptors(command: &mut std::process::Command, kept: &[i32]) -> io::Result<()> {
     let mut withheld = open_descriptors()?;

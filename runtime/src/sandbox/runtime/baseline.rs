@@ -68,13 +68,11 @@ impl Failures {
 
 impl Runtime {
     /// Makes [`Self::prepare_interpreter`] use baseline code, for a developer's own node.
-    #[doc(hidden)]
     pub fn prefer_baseline(&self) {
         self.0.baselines.is_preferred.store(true, Ordering::Relaxed);
     }
 
     /// Like [`Self::prepare`], but it may return baseline code.
-    #[doc(hidden)]
     pub async fn prepare_interpreter(
         &self,
         component: Digest,
@@ -87,7 +85,6 @@ impl Runtime {
     }
 
     /// Like [`Self::prepare`], but it returns baseline code rather than wait.
-    #[doc(hidden)]
     pub async fn prepare_baseline(
         &self,
         component: Digest,
@@ -109,7 +106,6 @@ impl Runtime {
     }
 
     /// Compiles the code that [`Self::prepare_interpreter`] would wait for.
-    #[doc(hidden)]
     pub async fn precompile_interpreter(
         &self,
         component: Digest,
@@ -122,7 +118,6 @@ impl Runtime {
     }
 
     /// Whether this node starts interpreters on baseline code.
-    #[doc(hidden)]
     pub fn prefers_baseline(&self) -> bool {
         self.0.baselines.is_preferred.load(Ordering::Relaxed) && OWN.baseline().is_some()
     }

@@ -39,7 +39,6 @@ impl Refusals {
 
 impl Runtime {
     /// This node's memory limit for compiling, if the component has exceeded it.
-    #[doc(hidden)]
     pub fn exceeded_memory(&self, component: Digest) -> Option<Bytes> {
         let refused = self.0.refusals.0.lock();
         let mut own = refused.range((component, None)..).take_while(|(of, _)| of.0 == component);

@@ -20,7 +20,6 @@ const OPCODE_CLOSE: u8 = 8;
 
 /// Passes a server's output to its client until it ends. At a stop, the client gets a close frame, and
 /// its reply tells the server.
-#[doc(hidden)]
 pub async fn send_websocket_frames(
     mut server: WasiBody,
     client: &mut (impl AsyncWrite + Unpin),

@@ -34,7 +34,6 @@ impl Forwarded {
 
 /// Whether a request opens a WebSocket. Other upgrades are ignored: after `h2c`, requests would
 /// bypass the routes.
-#[doc(hidden)]
 pub fn is_websocket_handshake<B>(request: &http::Request<B>) -> bool {
     let has = |name, token: &[u8]| {
         let lines = request.headers().get_all(name).into_iter();
@@ -48,7 +47,6 @@ pub fn is_websocket_handshake<B>(request: &http::Request<B>) -> bool {
 }
 
 /// Sets the hop-by-hop headers of a WebSocket's request or response.
-#[doc(hidden)]
 pub fn set_websocket_headers(headers: &mut HeaderMap) {
     headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(UPGRADE, HeaderValue::from_static("websocket"));

@@ -48,7 +48,6 @@ impl Visit {
     }
 
     /// Marks its connection as one from a node that has set the forwarding headers.
-    #[doc(hidden)]
     #[must_use]
     pub fn forwarded(self) -> Self {
         Self { is_forwarded: true, ..self }
@@ -64,7 +63,6 @@ impl Visit {
     }
 
     /// The same with a much smaller future.
-    #[doc(hidden)]
     pub async fn answer_boxed(
         self,
         request: Box<Request<WasiBody>>,

@@ -86,8 +86,7 @@ mod tests {
     use super::*;
 
     fn router(base: &str, patterns: &[&str]) -> Router {
-        let mut app = App::default();
-        app.base_path = base.into();
+        let mut app = App { base_path: base.into(), ..Default::default() };
         app.components.push(AppComponent::new("web", Digest([0; 32])));
         for &pattern in patterns {
             app.routes

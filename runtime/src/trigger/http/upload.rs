@@ -26,10 +26,6 @@ const BYTES_PER_SECOND_MIN: u32 = 500;
 /// Enforces the minimum rate of one request's body.
 pub struct UploadWatch(Option<Arc<Mutex<Allowance>>>);
 
-// Released types are unwind safe, which parking_lot's locks do not imply.
-impl std::panic::UnwindSafe for UploadWatch {}
-impl std::panic::RefUnwindSafe for UploadWatch {}
-
 struct Allowance {
     left: Duration,
     /// Set only while the reader waits, so a slow handler does not count against its client.

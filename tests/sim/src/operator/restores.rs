@@ -94,8 +94,7 @@ pub(super) fn back_up(cx: &mut Context<'_>) -> Drawn {
     let services = view.services().map(|it| restore::saved_spec(view, it)).collect();
     let (stack, content) = (STACK.to_owned(), Content::Fixed);
     let request = StackRequest { stack, services, content, ..StackRequest::default() };
-    let mut data = RestoredData::default();
-    data.runs = Runs::of(view, STACK);
+    let data = RestoredData { runs: Runs::of(view, STACK), ..Default::default() };
     let mut releases = BTreeSet::from_iter(Release::number_of(&web.spec));
     if !super::shipped::has_completed(web) {
         releases.extend(cx.model.tasks.values().map(|task| task.release));
@@ -145,7 +144,6 @@ pub(super) fn deploy_undone(cx: &mut Context<'_>) -> Drawn {
 }
 
 fn attempt(cx: &Context<'_>, words: String) -> Drawn {
-    let mut order = Order::default();
-    order.replaces_data = true;
+    let order = Order { replaces_data: true, ..Default::default() };
     drawn(words, Intent::Other, restore::admit_begin(cx.view, STACK, order).map(|it| it.0))
 }

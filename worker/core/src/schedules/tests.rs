@@ -64,8 +64,7 @@ impl Device {
         let mut grant =
             ScheduleGrant::new(Schedule::parse(schedule).unwrap(), Time::from_secs(START));
         grant.is_forced = is_forced;
-        let mut extension = GrantExtension::default();
-        extension.schedule = Some(Box::new(grant));
+        let extension = GrantExtension { schedule: Some(Box::new(grant)), ..Default::default() };
         self.seen.insert(id, Observed::new(&task));
         let set = [Item::Task(Box::new(task)), Item::Grant(id, Arc::new(extension))];
         let set = set.map(|item| item.encode()).into();

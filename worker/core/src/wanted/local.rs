@@ -9,13 +9,11 @@ use super::WantedSet;
 
 impl WantedSet {
     /// The services that tasks reach only on their own node.
-    #[doc(hidden)]
     pub fn local_services(&self) -> BTreeSet<Id<Service>> {
         self.node.as_ref().map(|node| node.local_services.clone()).unwrap_or_default()
     }
 
     /// The names of a network, as the tasks of `node` see them.
-    #[doc(hidden)]
     pub fn names_for(&self, network: Id<Network>, node: Id<Node>) -> Option<Cow<'_, NameTable>> {
         let (mut table, local) = (Cow::Borrowed(self.names(network)?), self.local_services());
         if table.services.iter().any(|it| local.contains(&it.service)) {

@@ -35,7 +35,6 @@ pub(super) fn verify(hash: &PasswordHash, password: &[u8]) -> bool {
         PasswordScheme::Sha512Crypt(rounds) => {
             encode(&interleave(&sha512_crypt(password, salt, params(rounds)), 1))
         }
-        _ => return false,
     };
     computed.as_slice().ct_eq(expected.as_bytes()).into()
 }

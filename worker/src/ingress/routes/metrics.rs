@@ -9,7 +9,6 @@ use skep_api::{DurationCounts, Durations};
 
 /// The responses of one route on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct RouteTraffic {
     /// Counts by status class, from 1xx to 5xx.
     pub responses: [u64; 5],

@@ -265,8 +265,7 @@ async fn a_cookie_keeps_a_client_on_its_service_and_task_until_that_ends() {
 #[tokio::test]
 async fn every_unused_address_under_the_tenant_domain_gets_the_same_page() {
     let mut site = Site::new(&[("web", "ann.demo.test/app")]);
-    let mut extension = NodeExtension::default();
-    extension.tenant_domain = "demo.test".to_owned();
+    let extension = NodeExtension { tenant_domain: "demo.test".to_owned(), ..Default::default() };
     assert!(site.assign(Vec::from_iter(extension.to_item()), Vec::new()));
     let page = send(&site, "GET ann.demo.test/").await;
     assert!(page.starts_with("404\n") && page.contains("may have expired"), "{page}");

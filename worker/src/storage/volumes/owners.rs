@@ -310,10 +310,13 @@ mod tests {
 
     /// Mounts a volume as a task of `stack`, whose tenant is `NAME:GENERATION` or empty.
     fn mounts(volumes: &Volumes, name: &str, stack: &str, tenant: &str) -> bool {
-        let mut grant = StorageGrant::default();
-        grant.stack = (!stack.is_empty()).then(|| stack.to_owned());
-        grant.tenant =
-            tenant.split_once(':').map(|(name, _)| Tenant::new(tenant.into(), name).storage());
+        let grant = StorageGrant {
+            stack: (!stack.is_empty()).then(|| stack.to_owned()),
+            tenant: tenant
+                .split_once(':')
+                .map(|(name, _)| Tenant::new(tenant.into(), name).storage()),
+            ..Default::default()
+        };
         volumes.claim_one(name, None, &grant).is_ok()
     }
 

@@ -13,7 +13,6 @@ use crate::{TaskHere, clock};
 
 /// A task and its current run.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct TaskDetails {
     /// Its assignment and reported status.
     pub here: TaskHere,

@@ -51,7 +51,7 @@ impl Swarm {
         let config = WorkerConfig {
             root: root.path().to_owned(),
             node_id: NODE,
-            addr: "192.0.2.1".to_owned(),
+            addr: watch::channel("192.0.2.1".to_owned()).1,
             description: description.subscribe(),
             ingress_addr: IpAddr::from([127, 0, 0, 1]),
             log_max: Bytes::mib(1),
@@ -62,9 +62,22 @@ impl Swarm {
             mesh: None,
             unserved: Arc::default(),
             otlp: None,
+            host_ports: Default::default(),
+            serial_ports: Vec::new(),
+            buses: Default::default(),
+            swarm_ports: Default::default(),
+            relay: None,
+            detours: None,
+            route_ports: Default::default(),
+            access_log: None,
+            web_ui: None,
+            conditions: Default::default(),
+            never_compiles: false,
+            no_exec: false,
+            keeps_files_of_stacks: false,
+            docker_api: None,
         };
-        let worker = Worker::start_on(Shared(engine.clone()), config, Default::default(), channel)
-            .expect("starts");
+        let worker = Worker::start_on(Shared(engine.clone()), config, channel).expect("starts");
         Self { managers, engine, worker, root, description }
     }
 

@@ -53,10 +53,11 @@ impl<E: Engine> Supervisor<E> {
             return;
         };
         let mut grant = extension.triggers.map(|grant| *grant).unwrap_or_else(|| {
-            let mut grant = TriggerGrant::default();
-            // Managers send a grant for as long as the service exists.
-            grant.ends_sessions = task.desired == TaskState::Remove;
-            grant
+            TriggerGrant {
+                // Managers send a grant for as long as the service exists.
+                ends_sessions: task.desired == TaskState::Remove,
+                ..Default::default()
+            }
         });
         if grant != sampled.grant {
             sampled.grant = grant.clone();

@@ -389,8 +389,7 @@ async fn a_stored_log_expires_by_its_date_unless_the_clock_was_wrong() {
 #[tokio::test]
 async fn a_tenants_share_applies_after_a_restart() {
     let (root, logs) = logs(1 << 20);
-    let mut tenant = skep_api::TenantGrant::default();
-    tenant.disk_bytes = 128 << 10;
+    let tenant = skep_api::TenantGrant { disk_bytes: 128 << 10, ..Default::default() };
     for id in 1..=3 {
         let assigned = Assignment { task: task(id), service: service(), ..assignment(1, &[]) };
         logs.assign(&assigned, Some(&tenant));

@@ -41,10 +41,6 @@ const FINISH_MAX: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct Exporter(Arc<Inner>);
 
-// Released as unwind safe, which parking_lot's locks do not imply.
-impl std::panic::UnwindSafe for Exporter {}
-impl std::panic::RefUnwindSafe for Exporter {}
-
 /// Export counts of one record kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Exported {
@@ -255,9 +251,11 @@ impl Collector {
                 .hint("use its OTLP/HTTP address, such as `http://127.0.0.1:4318`")
         })?;
         // It follows no redirect, which could take the password and the tasks' logs elsewhere.
-        let mut options = HttpOptions::default();
-        options.timeout = Some(EXPORT_TIMEOUT);
-        options.ignores_http_proxy = true;
+        let options = HttpOptions {
+            timeout: Some(EXPORT_TIMEOUT),
+            ignores_http_proxy: true,
+            ..Default::default()
+        };
         Ok(Self { client: options.client(&url)?, base })
     }
 

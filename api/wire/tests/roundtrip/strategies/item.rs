@@ -36,14 +36,16 @@ prop_compose! {
         stores in texts(),
     ) -> [Item; 2] {
         let tenant = tenant.map(|name| Tenant::new(name.clone(), &name));
-        let mut extension = GrantExtension::default();
-        extension.reserved_memory_bytes = reserved;
-        extension.autoscale_nano_cpus = autoscale;
-        extension.volume_labels = volume_labels;
-        extension.hosts = hosts;
-        extension.strict_imports = strict_imports;
-        extension.deny_wasi_0_3 = deny_wasi_0_3;
-        extension.stores = stores.into_iter().map(|label| (label, StoreSpec::default())).collect();
+        let mut extension = GrantExtension {
+reserved_memory_bytes: reserved,
+autoscale_nano_cpus: autoscale,
+volume_labels,
+hosts,
+strict_imports,
+deny_wasi_0_3,
+stores: stores.into_iter().map(|label| (label, StoreSpec::default())).collect(),
+..Default::default()
+};
         extension.health_request.body = body;
         extension.storage.stack = stack;
         extension.storage.tenant = tenant.as_ref().map(Tenant::storage);
@@ -59,13 +61,14 @@ prop_compose! {
         scales_to_zero: bool,
     ) -> [Item; 2] {
         let routes = routes.into_iter().map(|(host, path, (port, weight, strip_prefix))| {
-            let mut route = RouteSpec::default();
-            route.host = host;
-            route.path = path;
-            route.port = port;
-            route.weight = weight;
-            route.strip_prefix = strip_prefix;
-            route
+            RouteSpec {
+host,
+path,
+port,
+weight,
+strip_prefix,
+..Default::default()
+}
         });
         let routes = ServiceRoutes::new(port.service, routes.collect());
         let mut backend = RouteBackend::from(port);
@@ -102,11 +105,12 @@ prop_compose! {
 prop_compose! {
     fn tombstones()(all in vec((text(), vec(id::<StoreRecord>(), 0..3), any::<u64>()), 0..3)) -> Item {
         let all = all.into_iter().map(|(tenant, stores, removed_secs)| {
-            let mut tombstone = Tombstone::default();
-            tombstone.tenant = tenant;
-            tombstone.stores = stores;
-            tombstone.removed_secs = removed_secs;
-            tombstone
+            Tombstone {
+tenant,
+stores,
+removed_secs,
+
+}
         });
         Item::Tombstones(Arc::new(Tombstones(all.collect())))
     }
@@ -117,11 +121,12 @@ prop_compose! {
         (host, pem, challenge) in (text(), text(), option::of(text())),
         not_after: u64,
     ) -> RouteCertificate {
-        let mut certificate = RouteCertificate::default();
-        certificate.host = host;
-        certificate.pem = KeyText(pem);
-        certificate.challenge = challenge;
-        certificate.not_after = not_after;
-        certificate
+        RouteCertificate {
+host,
+pem: KeyText(pem),
+challenge,
+not_after,
+..Default::default()
+}
     }
 }

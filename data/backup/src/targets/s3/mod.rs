@@ -42,8 +42,7 @@ pub(super) enum Depth {
 
 impl Bucket {
     pub(super) fn new(address: &BucketAddress, credentials: &Credentials) -> Result<Self> {
-        let mut options = HttpOptions::default();
-        options.connect_timeout = Some(CONNECT_TIME_MAX);
+        let options = HttpOptions { connect_timeout: Some(CONNECT_TIME_MAX), ..Default::default() };
         Self::over(Transport::Own(options.client(&address.endpoint)?), address, credentials)
     }
 

@@ -13,7 +13,6 @@ use crate::targets::location::{Credentials, Kind, Location};
 use crate::targets::{ObjectStream, ObjectWriter, Upload, random_name, too_many_names};
 
 /// An open bucket. The caller checks names: a part `..` would leave the prefix.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct Objects(pub(in crate::targets) Arc<Bucket>, pub(in crate::targets) &'static str);
 

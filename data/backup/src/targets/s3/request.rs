@@ -40,7 +40,6 @@ const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 const OLD_NAMESPACE: &str = "http://doc.s3.amazonaws.com/2006-03-01";
 
 /// Sends one request. Its errors must not show the URL, and only an `Unavailable` one is retried.
-#[doc(hidden)]
 pub type SendRequest =
     Arc<dyn Fn(reqwest::Request) -> BoxFuture<'static, Result<Response>> + Send + Sync>;
 

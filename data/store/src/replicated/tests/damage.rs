@@ -75,8 +75,7 @@ async fn transfer(from: &Node, to: &Node, limit: u64, reserve: u64) -> io::Resul
         limit - sent.limit()
     };
     let send = async move { from.machine.send_snapshot(&mut sender).await };
-    let mut space = SnapshotSpace::default();
-    space.reserve_bytes = reserve;
+    let space = SnapshotSpace { reserve_bytes: reserve, ..Default::default() };
     let install = async move { to.machine.install_snapshot_within(&mut receiver, space).await };
     let (bytes, _, installed) = tokio::join!(link, send, install);
     installed.map(|()| bytes)

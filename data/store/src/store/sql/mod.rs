@@ -128,13 +128,11 @@ impl Sql {
 
     fn disk_limits(&self, text: &str) -> SqlDiskLimits {
         let deletes = begins_with(text, "DELETE") || begins_with(text, "DROP");
-        let mut limits = SqlDiskLimits::default();
-        limits.temporary_bytes =
-            self.database.size_limit() * TEMPORARY_FACTOR_MAX + MEMORY_BYTES_MAX;
-        limits.quota_bytes = self.database.store.quota_bytes.load(Ordering::Relaxed);
-        limits.free_log_bytes =
-            if deletes && !may_be_script(text) { u64::MAX } else { LOG_BYTES_KEPT };
-        limits
+        SqlDiskLimits {
+            temporary_bytes: self.database.size_limit() * TEMPORARY_FACTOR_MAX + MEMORY_BYTES_MAX,
+            quota_bytes: self.database.store.quota_bytes.load(Ordering::Relaxed),
+            free_log_bytes: if deletes && !may_be_script(text) { u64::MAX } else { LOG_BYTES_KEPT },
+        }
     }
 
     /// Awaits a call that holds the write lock, and extends its time limit by the database's size.

@@ -32,10 +32,6 @@ pub struct Outbox {
     encodings: Semaphore,
 }
 
-// Released as unwind safe, which parking_lot's locks do not imply.
-impl std::panic::UnwindSafe for Outbox {}
-impl std::panic::RefUnwindSafe for Outbox {}
-
 struct Payload {
     /// The digest of the content, and the blob that was offered as its base.
     key: (Digest, Option<Digest>),

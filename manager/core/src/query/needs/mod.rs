@@ -38,9 +38,7 @@ use super::updates::{is_rolling_back, replaces_tasks};
 use crate::state::{RevisionSpec, SharedImages, StackRestore, StackRevision, View};
 
 /// Something that can be removed.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub enum Resource<'a> {
     /// The copy on `node`, or any copy.
     Volume {
@@ -65,9 +63,7 @@ pub enum Resource<'a> {
 }
 
 /// A service, revision or operation that needs a resource.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Dependent {
     /// A noun such as `service`, `revision` or `route`.
     pub kind: &'static str,
@@ -91,9 +87,7 @@ enum Cause {
 }
 
 /// The dependents of one resource.
-#[doc(hidden)]
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Needs<'a> {
     /// Those that block come first.
     pub dependents: Vec<Dependent>,
@@ -103,7 +97,6 @@ pub struct Needs<'a> {
 
 impl View {
     /// Applies the module's table.
-    #[doc(hidden)]
     pub fn needs<'a>(&'a self, resource: Resource<'a>) -> Needs<'a> {
         let mut needs = Needs { dependents: Vec::new(), view: self, resource };
         let mut live = BTreeSet::new();
@@ -124,7 +117,6 @@ impl View {
     }
 
     /// The images that rollbacks need, as their specs name them and by digest.
-    #[doc(hidden)]
     pub fn rollback_images(&self) -> impl Iterator<Item = String> {
         let revisions = self.revision_specs().map(|(_, spec)| spec);
         #[cfg(feature = "planted-bugs")]
@@ -145,7 +137,6 @@ impl View {
     }
 
     /// All images that have a dependent. A prune would otherwise ask for each of thousands.
-    #[doc(hidden)]
     pub fn images_with_dependents(&self) -> BTreeSet<String> {
         let shared = self.shared_images().chain(self.shells());
         let shared = shared.map(|image| image.info.digest.to_string());

@@ -19,9 +19,7 @@ use crate::query::targets::pin;
 use crate::state::{Change, Key, StackRestore, View};
 
 /// Something that can be removed, and is not a [`Resource`].
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub enum Provider<'a> {
     Service(&'a Service),
     Stack(&'a str),
@@ -34,7 +32,6 @@ type Labels = BTreeMap<String, String>;
 
 impl View {
     /// Applies the module's table, for a credential of the stack `scope`. Those that block come first.
-    #[doc(hidden)]
     pub fn dependents_on(&self, provider: Provider<'_>, scope: Option<&str>) -> Vec<Dependent> {
         let mut all = match provider {
             Provider::Service(service) => of_services(self, &[service]),

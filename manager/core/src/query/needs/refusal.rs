@@ -10,9 +10,7 @@ use crate::state::stack_view::INGRESS_NETWORK;
 use crate::state::{View, refused};
 
 /// How a user has chosen the resource.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Removal {
     Named,
     /// By its name, and although it is the only data of a service.

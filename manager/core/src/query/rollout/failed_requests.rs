@@ -43,7 +43,6 @@ const FINDINGS_MAX: usize = 2_000;
 
 /// The requests that nodes have reported for the tasks of updates.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct RequestTally(BTreeMap<Id<Service>, BTreeMap<Id<Task>, Report>>);
 
 #[derive(Debug, Clone, Copy)]

@@ -119,7 +119,6 @@ pub(crate) fn of_node(view: &View, node: Id<Node>) -> BTreeMap<Id<Service>, Upda
 
 impl View {
     /// The services whose current images `node` may download before it has a task of them.
-    #[doc(hidden)]
     pub fn offered_to(&self, node: Id<Node>) -> impl Iterator<Item = (&Service, &ComponentSpec)> {
         self.global_services().filter_map(move |service| {
             let node = guarded_node(self, service, Slot::Node(node))?;

@@ -31,9 +31,7 @@ use crate::query::{depends_on, rollout};
 use crate::state::{Change, Object, Pin, View};
 
 /// What a slot should run.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Target {
     /// The version of its next task.
     pub version: SpecVersion,
@@ -42,9 +40,7 @@ pub struct Target {
 }
 
 /// Why a slot is held back.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum HoldReason {
     /// An operator has pinned its node.
     Pinned,
@@ -95,7 +91,6 @@ impl Target {
 }
 
 /// The target of a slot.
-#[doc(hidden)]
 pub fn target(view: &View, service: &Service, slot: Slot) -> Target {
     after(view, service, slot, view.newest_in(service.id, slot))
 }

@@ -8,7 +8,6 @@ use skep_api::{Id, Node, Task, Time};
 use crate::state::{Change, Resuming, View};
 
 /// The change that stores a node's report, if it has news. Other nodes' tasks are ignored.
-#[doc(hidden)]
 pub fn admit_resuming_report(
     view: &View,
     node: Id<Node>,

@@ -11,9 +11,7 @@ use crate::query::updates::replaces_tasks;
 use crate::state::{Pin, View};
 
 /// One node of a global service.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct DeviceState<'a> {
     /// The node.
     pub node: &'a Node,
@@ -28,9 +26,7 @@ pub struct DeviceState<'a> {
 }
 
 /// How far a node is from its target.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DeviceProgress {
     /// It runs its target.
     Running,
@@ -68,7 +64,6 @@ impl DeviceProgress {
 
 /// The nodes that should run a global service. One that is down counts if it is pinned, or if the
 /// service stays there.
-#[doc(hidden)]
 pub fn device_states<'a>(view: &'a View, service: &Service) -> Vec<DeviceState<'a>> {
     if service.spec.mode != Mode::Global {
         return Vec::new();

@@ -54,9 +54,7 @@ pub(crate) enum SlotState {
 }
 
 /// A copy that is not the current one.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CopyStatus {
     pub volume: String,
     pub node: Id<Node>,
@@ -180,7 +178,6 @@ impl View {
     }
 }
 
-#[doc(hidden)]
 impl View {
     /// The node that continues the backups of a volume's copy on `node`.
     pub fn volume_moved_to(&self, name: &str, node: Id<Node>) -> Option<Id<Node>> {
@@ -200,7 +197,6 @@ impl View {
     }
 
     /// Whether the volume on `node` has no slot that runs or rests.
-    #[doc(hidden)]
     pub fn is_leftover_volume(&self, name: &str, node: Id<Node>) -> bool {
         let is_left = |key: &String| slot_state(self, key) <= SlotState::Leftover;
         self.volume(name, node).is_some_and(|it| it.slots.keys().all(is_left))

@@ -13,12 +13,14 @@ use crate::write::admit::denies_wasi_0_3;
 pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     let spec = view.spec_of(task)?;
     let settings = view.task_settings(task)?;
-    let mut extension = GrantExtension::default();
-    extension.reserved_memory_bytes = spec.task.reservations.memory.0;
-    extension.volume_labels = super::grant::volume_labels(view, task, spec);
-    extension.labels = settings.task_labels(spec, view.compat());
-    extension.stores = settings.stores.clone();
-    extension.any_listener = settings.any_listener;
+    let mut extension = GrantExtension {
+        reserved_memory_bytes: spec.task.reservations.memory.0,
+        volume_labels: super::grant::volume_labels(view, task, spec),
+        labels: settings.task_labels(spec, view.compat()),
+        stores: settings.stores.clone(),
+        any_listener: settings.any_listener,
+        ..Default::default()
+    };
     extension.static_files.clone_from(&settings.static_files);
     extension.hosts = settings.extra_hosts.clone();
     extension.hostname = super::grant::hostname(view, task, spec);

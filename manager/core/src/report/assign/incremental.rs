@@ -38,7 +38,6 @@ struct Subscriber<C> {
 
 /// The nodes that a new view concerns.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Advance {
     /// The subscribed nodes whose assignments may have changed.
     pub reassigned: Vec<Id<Node>>,

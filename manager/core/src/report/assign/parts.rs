@@ -72,8 +72,10 @@ fn node_extension(
     networks: &BTreeSet<Id<Network>>,
     common: &Common,
 ) -> Option<Item> {
-    let mut extension = NodeExtension::default();
-    extension.trusted_proxies = view.swarm_settings().trusted_proxies.clone();
+    let mut extension = NodeExtension {
+        trusted_proxies: view.swarm_settings().trusted_proxies.clone(),
+        ..Default::default()
+    };
     extension.web_ui_host.clone_from(&view.swarm_settings().web_ui.host);
     extension.tenant_domain.clone_from(&view.swarm_settings().tenant_domain);
     extension.allows_layers =

@@ -13,7 +13,6 @@ pub(super) const KIND: &str = "backup-failing";
 
 /// What the leader knows about one continuous backup, or about their target.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct BackupHealth {
     /// Such as `store shop/default`.
     pub name: String,
@@ -30,10 +29,8 @@ pub struct BackupHealth {
     /// Set for a target that is not open, so that the leader knows nothing about its backups.
     pub is_closed: bool,
     /// Whether the stack's users and chat services may read the error.
-    #[doc(hidden)]
     pub is_error_public: bool,
     /// The node whose absence explains the fault, if it is absent.
-    #[doc(hidden)]
     pub node: Option<Id<Node>>,
 }
 

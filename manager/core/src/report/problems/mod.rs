@@ -103,7 +103,6 @@ impl Problem {
     }
 
     /// Whether metrics and webhooks report it.
-    #[doc(hidden)]
     pub fn is_alerting(&self) -> bool {
         self.acknowledgement.is_none() && self.down_node.is_none()
     }
@@ -115,7 +114,6 @@ pub fn list(view: &View, backups: &[BackupHealth], now: Time) -> Vec<Problem> {
 }
 
 /// Like [`list`], with further `problems` that only the leader's memory has.
-#[doc(hidden)]
 pub fn list_with(
     view: &View,
     backups: &[BackupHealth],

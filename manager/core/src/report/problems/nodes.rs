@@ -52,7 +52,6 @@ pub(super) fn problems(view: &View, node: &Node, now: Time) -> Vec<Problem> {
 }
 
 /// The problem of a node that has `condition`, even if the managers could not store that.
-#[doc(hidden)]
 pub fn of_condition(node: &Node, condition: NodeCondition, now: Time) -> Problem {
     let cause = format!("the node's {condition}; {}", condition.remedy());
     let (id, name) = (node.id.to_string(), &node.description.hostname);

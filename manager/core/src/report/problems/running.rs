@@ -19,7 +19,6 @@ use crate::query::targets::{self, HoldReason};
 use crate::state::{FailingCron, NodeFaults, Problem, View, name_some};
 
 /// The services with a task that fails most of its requests.
-#[doc(hidden)]
 pub fn failing_services(view: &View) -> BTreeSet<Id<Service>> {
     let reported = view.all::<NodeFaults>().flat_map(|(_, faults)| &faults.failing_requests);
     let tasks = reported.filter_map(|id| view.task(*id));

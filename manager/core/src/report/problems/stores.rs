@@ -32,7 +32,6 @@ pub(super) fn problems(view: &View, now: Time) -> Vec<Problem> {
 }
 
 /// The problem of a store whose node lacks its files. Only the leader's memory has that.
-#[doc(hidden)]
 pub fn of_missing_store(view: &View, name: &StoreName, now: Time) -> Problem {
     new(UNAVAILABLE, view, name, "its files are missing on its node; restore it", now)
 }

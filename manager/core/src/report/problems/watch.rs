@@ -40,7 +40,6 @@ const REMOVALS_MAX: usize = 100;
 
 /// What one leader has seen.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Watch {
     began: Time,
     /// The current problems by ID.
@@ -139,7 +138,6 @@ impl Watch {
     }
 
     /// The removals of the acknowledgements that have ended. `view` is the one last observed.
-    #[doc(hidden)]
     pub fn ended_acknowledgements(&self, view: &View, now: Time) -> Vec<Change> {
         let ended = view.all::<Acknowledgement>().filter(|(id, record)| match record {
             Acknowledgement::Until(end) => *end <= now,

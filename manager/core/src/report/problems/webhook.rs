@@ -25,7 +25,6 @@ const HEARTBEAT_RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// Why a request failed.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Failure {
     /// The reason, without the address.
     pub reason: String,

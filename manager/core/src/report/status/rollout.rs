@@ -20,7 +20,6 @@ const FAILURES_MAX: usize = 100;
 
 /// The progress of a service's latest update.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RolloutStatus {
     /// `none` or the [name](UpdateState::name) of the update's state. During stages, `updating`
     /// gives way to `watching`, `awaiting_promotion` or `blocked`. Any update or rollback is
@@ -45,7 +44,6 @@ pub struct RolloutStatus {
 
 /// The slots with one version. A slot that has two counts for the one that runs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct RolloutVersion {
     /// The spec version, as in the service's history.
     pub version: u64,
@@ -63,7 +61,6 @@ pub struct RolloutVersion {
 
 /// The last failure of a slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RolloutFailure {
     /// The task that failed.
     pub task: Id<Task>,

@@ -18,7 +18,6 @@ const NODE_ERROR_CHARS_MAX: usize = 500;
 
 /// A route and its state.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct RouteStatus<'a> {
     /// The route.
     pub route: &'a RouteSpec,

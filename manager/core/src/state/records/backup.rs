@@ -7,7 +7,6 @@ use skep_api::{Id, Node, Record, Secret, Time};
 
 /// Where and how a swarm is backed up.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct BackupSettings {
     /// Disabled settings are kept, so that enabling them again continues the set.
     pub enabled: bool,
@@ -86,7 +85,6 @@ impl Default for BackupSettings {
 
 /// A rebuild that is not complete.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Rebuild {
     /// The client's description of the backup that is being restored.
     pub source: String,
@@ -130,9 +128,7 @@ impl Record for LostNode {
 }
 
 /// What an administrator has requested.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Order {
     /// The time as it was written. A repeated `5 minutes ago` means the same time.
     pub to: String,
@@ -152,9 +148,7 @@ pub struct Order {
 }
 
 /// An unfinished restore, stored under the stack's name.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StackRestore {
     /// Identifies the only client that may continue.
     pub attempt: u64,

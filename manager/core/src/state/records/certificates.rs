@@ -7,7 +7,6 @@ use skep_api::{KeyText, Record, RouteCertificate};
 /// swarm's CA, so that trusting it in a browser does not extend to nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct LocalCa {
     /// The root certificate in PEM.
     pub certificate: String,
@@ -18,7 +17,6 @@ pub struct LocalCa {
 /// The swarm's account at an ACME server. Its record's key is the directory URL.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct AcmeAccount {
     /// The account's URL; empty until it is registered.
     pub url: String,
@@ -89,7 +87,6 @@ impl LocalCa {
 /// that any later leader removes it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct DnsChallenge {
     /// The record's name after following aliases, without a final dot.
     pub name: String,

@@ -7,7 +7,6 @@ use skep_api::{Availability, Digest, NodeRole, NodeSpec, Record, Time};
 
 /// A join whose node has not connected yet, stored under the node's ID.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Join {
     /// How far it is.
     pub state: JoinState,
@@ -21,7 +20,6 @@ pub struct Join {
 
 /// How far a join is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum JoinState {
     /// It waits for an administrator.
     Waiting,
@@ -83,7 +81,6 @@ impl JoinState {
 
 /// What an administrator states about a token.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TokenTerms {
     /// The labels of each node that joins with it.
     pub labels: BTreeMap<String, String>,
@@ -97,7 +94,6 @@ pub struct TokenTerms {
 
 /// A join token, stored under its name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct NamedToken {
     /// Its terms.
     pub terms: TokenTerms,

@@ -7,7 +7,6 @@ use skep_api::{Digest, Id, Image, KeyText, RateLimit, Record, Upstream};
 
 /// An invitation, stored under its name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Invitation {
     /// The digest of the link's token.
     pub proof: Digest,
@@ -46,7 +45,6 @@ pub(crate) struct ChangedLink {
 
 impl Invitation {
     /// Tells it from other invitations of the same name, and stays when its link is renewed.
-    #[doc(hidden)]
     pub fn identity(&self) -> Digest {
         self.link.map_or(self.proof, |link| link.first_proof)
     }
@@ -83,9 +81,7 @@ impl Record for Starter {
 }
 
 /// Stored under the invitation's name, and removed with it.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Loan {
     pub upstreams: Vec<Upstream>,
     /// The names of those that may have been withdrawn after a restored state. Needs feature level 11.
@@ -133,7 +129,6 @@ impl Record for StackExpiry {
 /// Named settings for new tenants, which override the swarm's defaults. Stored under its name.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct TenantTemplate {
     /// The settings, by flag name.
     pub settings: BTreeMap<String, String>,
@@ -144,9 +139,7 @@ impl Record for TenantTemplate {
 }
 
 /// Stored under the tenant's name, and removed with it. It outlasts the invitation.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Visitor {
     /// The name of its invitation.
     pub invitation: String,

@@ -57,7 +57,6 @@ macro_rules! record_kinds {
         /// The decoded records: one table for each known kind, by key. All have the same type, so that the map's
         /// code is compiled once.
         #[derive(Clone, Debug, Default, PartialEq)]
-        #[non_exhaustive]
         pub struct RecordTables {
             $($table: Map<Arc<str>, Decoded>,)*
         }

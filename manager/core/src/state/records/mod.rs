@@ -74,7 +74,6 @@ pub(crate) fn record_level(record: &Config) -> u32 {
 /// A record of a known kind cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("record `{name}` is damaged: {reason}")]
-#[non_exhaustive]
 pub struct RecordError {
     name: String,
     /// It never quotes the content, which may include a private key.

@@ -7,10 +7,8 @@ use serde::{Deserialize, Serialize};
 use skep_api::{CronTrigger, Id, KeyText, Node, Record, StoreRecord, Task, Time};
 
 /// Stored under the problem's ID.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Acknowledgement {
     /// Ends at this swarm time.
     Until(Time),
@@ -33,10 +31,8 @@ impl Record for FailingCron {
 }
 
 /// Stored under the node's ID while it reports any.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct NodeFaults {
     /// The tasks that fail most of their requests.
     pub failing_requests: BTreeSet<Id<Task>>,
@@ -94,10 +90,8 @@ impl Record for UndoneDeploy {
 }
 
 /// Something that needs a person.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Problem {
     /// The same for as long as the problem lasts, even if its cause changes.
     pub id: String,
@@ -117,7 +111,6 @@ pub struct Problem {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_of_tenant: bool,
     /// Set while an operator's acknowledgement hides it.
-    #[doc(hidden)]
     #[serde(skip)]
     pub acknowledgement: Option<Acknowledgement>,
     /// The problem has changed if this has. For most kinds, it is the cause.
@@ -129,7 +122,6 @@ pub struct Problem {
 }
 
 /// What a webhook receives.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum WebhookType {
@@ -146,9 +138,7 @@ pub enum WebhookType {
 }
 
 /// An address that the leader notifies. Its record's key is its name.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Webhook {
     /// Tells it from an earlier webhook of its name.
     pub id: String,
@@ -174,10 +164,8 @@ pub struct Webhook {
 }
 
 /// The progress of a webhook, from which a new leader continues.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Delivery {
     /// The problems whose start it has received and whose end it has not, by ID.
     pub(crate) announced: BTreeMap<String, Problem>,
@@ -192,10 +180,8 @@ pub struct Delivery {
 }
 
 /// The changes that one request reports.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Message {
     /// When it was composed, which also identifies it among the messages of its webhook.
     pub at: Time,

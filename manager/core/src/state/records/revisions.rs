@@ -8,9 +8,7 @@ use skep_api::{Provenance, Record, Rollback, STACK_LABEL, ServiceSpec, Time};
 use crate::state::View;
 
 /// One entry of a history, stored under `STACK/SEQUENCE`.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StackRevision {
     /// The same for all entries with the same content.
     pub id: String,

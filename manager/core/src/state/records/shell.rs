@@ -5,7 +5,6 @@ use skep_api::Record;
 
 /// An administrator's approval to readmit a node, stored under the node's ID.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ReadmissionApproval {
     /// When it expires, in nanoseconds since 1970.
     pub until_ns: u64,
@@ -15,7 +14,6 @@ pub struct ReadmissionApproval {
 
 /// A service that a deploy pruned, stored under the service's ID.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PrunedService {
     /// The stack in the service's label.
     pub stack: String,

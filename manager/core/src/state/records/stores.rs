@@ -7,7 +7,6 @@ use skep_api::{Id, Node, Record, StoreIdentity, StoreRecord};
 
 /// A store's directory on a node that no store record points at.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StoreCopy {
     /// The directory's name.
     pub id: Id<StoreRecord>,

@@ -7,9 +7,7 @@ use crate::tests::cluster;
 use crate::{Entry, Store};
 
 fn strict() -> SwarmSettings {
-    let mut settings = SwarmSettings::default();
-    settings.strict_imports = true;
-    settings
+    SwarmSettings { strict_imports: true, ..Default::default() }
 }
 
 /// The stored form of a record with any name and content.

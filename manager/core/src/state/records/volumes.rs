@@ -291,7 +291,6 @@ impl Record for NodeVolumes {
 /// A named volume on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct HeldVolume {
     /// The stack whose task created it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -321,9 +320,7 @@ impl HeldVolume {
 }
 
 /// The move of some volumes that tasks use together, stored under `FIRST_VOLUME@SOURCE`.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct VolumeMove {
     pub volumes: BTreeSet<String>,
     pub from: Id<Node>,

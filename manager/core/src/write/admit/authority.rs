@@ -131,7 +131,6 @@ pub(crate) fn remember_removed(view: &View, node: Id<Node>) -> Option<Change> {
 
 impl View {
     /// The swarm's certificate authority, or the error for a node without a swarm.
-    #[doc(hidden)]
     pub fn require_authority(&self) -> Result<&Authority> {
         self.authority().ok_or_else(|| {
             Error::new(ErrorKind::Unavailable, "This node is not part of a swarm")

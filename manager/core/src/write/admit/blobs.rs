@@ -33,7 +33,6 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
 
 /// Applies the module's table to `spec`, which replaces `before`, and returns the warnings. `imports`
 /// is empty if they are not known.
-#[doc(hidden)]
 pub fn place_blobs(
     view: &View,
     spec: &mut ServiceSpec,

@@ -49,7 +49,6 @@ const TEMPORARY_VOLUME: &str = "/var/tmp";
 const CALL_BYTES_MAX: usize = 64 << 10;
 
 /// What a user wants to run.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct CommandRequest {
     pub service: String,
@@ -62,7 +61,6 @@ pub struct CommandRequest {
 }
 
 /// The job of a command.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommandJob {
     pub id: Id<Service>,
@@ -70,7 +68,6 @@ pub struct CommandJob {
 }
 
 /// Whether this is the job of a command, which ends with its user's connection.
-#[doc(hidden)]
 pub fn is_command_job(spec: &ServiceSpec) -> bool {
     RunOf::of(spec).is_some()
 }
@@ -83,7 +80,6 @@ pub(super) fn expect_no_command(spec: &ServiceSpec) -> Result<()> {
 }
 
 /// Admits the job of a command. `view` is the caller's, and `swarm` has the tasks' nodes and data.
-#[doc(hidden)]
 pub fn admit_command(
     (view, swarm): (&View, &View),
     request: &CommandRequest,
@@ -132,7 +128,6 @@ pub fn admit_command(
 }
 
 /// Refuses tasks for a service whose image only exports functions.
-#[doc(hidden)]
 pub fn admit_library(spec: &ServiceSpec) -> Result<()> {
     if matches!(spec.mode, Mode::Replicated { replicas: 0 }) && spec.autoscale().is_none() {
         return Ok(());

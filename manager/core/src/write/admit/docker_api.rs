@@ -24,7 +24,6 @@ use crate::state::{Change, Object, View};
 
 impl View {
     /// The role of a task in the Docker API, for as long as it has one.
-    #[doc(hidden)]
     pub fn role_of_task(&self, task: Id<Task>) -> Option<Role> {
         let task = self.task(task).filter(|task| !task.status.state.is_terminal())?;
         let service = self.service(task.service)?;
@@ -35,7 +34,6 @@ impl View {
 }
 
 /// Checks a write by a user with `role` against the services that have the Docker API.
-#[doc(hidden)]
 pub fn admit_docker_api(view: &View, role: Role, changes: &[Change]) -> Result<()> {
     changes.iter().try_for_each(|change| match change {
         Change::Create(Object::Service(next)) | Change::Update(Object::Service(next)) => {

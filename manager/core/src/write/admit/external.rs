@@ -8,7 +8,6 @@ use crate::query::capabilities::check_level;
 use crate::state::View;
 
 /// Prepares a user's spec for admission, if it has the option `external`. Returns the notices.
-#[doc(hidden)]
 pub fn bind_external(view: &View, spec: &mut ServiceSpec) -> Vec<String> {
     let mut notices = ExternalServer::bind(spec);
     let Some(server) = ExternalServer::of(spec) else { return notices };

@@ -6,7 +6,6 @@ use crate::state::{Change, CronStatus, FailingCron, TriggerStatus, View};
 
 /// The change that stores a node's report, if it has news. `outcomes` has triggers of `task`, and
 /// whether the last run of each failed. Only the task that was given a trigger's latest run counts.
-#[doc(hidden)]
 pub fn admit_cron_outcomes(
     view: &View,
     node: Id<Node>,

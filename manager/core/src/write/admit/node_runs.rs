@@ -6,7 +6,6 @@ use crate::query::standing::{key, owns};
 use crate::state::{Change, View};
 
 /// The change that stores a node's report, a [`NodeRuns`] in JSON, if it has news.
-#[doc(hidden)]
 pub fn admit_node_runs(
     view: &View,
     node: Id<Node>,

@@ -12,9 +12,7 @@ use crate::query::updates::replaces_tasks;
 use crate::state::{Change, KeptWorkload, Object, Pin, View, name_some, not_found};
 
 /// The result of pinning or unpinning a node.
-#[doc(hidden)]
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct PinOutcome {
     /// The changes to propose.
     pub changes: Vec<Change>,
@@ -36,7 +34,6 @@ impl PinOutcome {
 }
 
 /// Admits pinning the global services of `stack`, or all, on a node. Existing pins stay as they are.
-#[doc(hidden)]
 pub fn admit_pin_node(view: &View, node: Id<Node>, stack: Option<&str>) -> Result<PinOutcome> {
     crate::query::capabilities::check_level(view, "pinning a node", PINS_LEVEL)?;
     let node = view.node(node).ok_or_else(|| not_found("node", &node.to_string()))?;
@@ -76,7 +73,6 @@ pub fn admit_pin_node(view: &View, node: Id<Node>, stack: Option<&str>) -> Resul
 }
 
 /// Admits removing those pins. The node then gets the services' current versions.
-#[doc(hidden)]
 pub fn admit_unpin_node(view: &View, node: Id<Node>, stack: Option<&str>) -> Result<PinOutcome> {
     let node = view.node(node).ok_or_else(|| not_found("node", &node.to_string()))?;
     let mut outcome = PinOutcome::default();

@@ -36,7 +36,6 @@ use crate::write::secret_rotation;
 
 /// Which stages a promotion may leave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Promotion {
     /// Only one that has passed.
     AfterPass,

@@ -13,7 +13,6 @@ use crate::write::secret_rotation;
 
 /// What a rollback does to one service.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RollbackStep {
     /// Removes a service that was added since.
     Remove(Id<Service>),

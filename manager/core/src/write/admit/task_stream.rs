@@ -21,7 +21,6 @@ const COMMAND_BYTES_MAX: usize = 64 << 10;
 const COMMAND_WORDS_MAX: usize = 4096;
 
 /// What a user wants to reach.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct StreamRequest<'a> {
     /// A task, or a service.
@@ -34,7 +33,6 @@ pub struct StreamRequest<'a> {
 }
 
 /// The task that a stream reaches.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StreamTarget {
     pub task: Id<Task>,
@@ -143,7 +141,6 @@ pub fn admit_attach(
 }
 
 /// Chooses the task: of a service, the first one that runs on a node that can serve the stream.
-#[doc(hidden)]
 pub fn admit_task_stream(swarm: &View, request: StreamRequest<'_>) -> Result<StreamTarget> {
     let own = visible(swarm, request);
     let (service, only) = find(&own, request.target)?;
@@ -181,7 +178,6 @@ pub fn admit_task_stream(swarm: &View, request: StreamRequest<'_>) -> Result<Str
 
 /// A stream wakes a service that scales to zero, as any client does. Returns the changes for that, which
 /// are none once it is starting, or `None` if the stream need not wait for a task.
-#[doc(hidden)]
 pub fn wake_for_stream(swarm: &View, request: StreamRequest<'_>) -> Option<Vec<Change>> {
     let own = visible(swarm, request);
     let (service, only) = find(&own, request.target).ok()?;
@@ -195,7 +191,6 @@ pub fn wake_for_stream(swarm: &View, request: StreamRequest<'_>) -> Option<Vec<C
 }
 
 /// Checks the command of an `exec`.
-#[doc(hidden)]
 pub fn check_exec(args: &[String], env: &[String], dir: &str) -> Result<()> {
     if args.first().is_none_or(String::is_empty) {
         return Err(Error::invalid("the command is empty").hint("name it after the task"));

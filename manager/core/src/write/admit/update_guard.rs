@@ -36,7 +36,6 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
 
 /// A notice for each update in `changes` that has to wait for windows. Clients that do not follow a
 /// roll-out, or follow it by Docker's rules, would otherwise take it for complete.
-#[doc(hidden)]
 pub fn window_notices(view: &View, changes: &[Change]) -> Vec<String> {
     let notices = changes.iter().filter_map(Change::written_service).filter_map(|next| {
         let (name, window) = (&next.spec.name, next.spec.labels.get(UpdateWindow::LABEL)?);
@@ -53,7 +52,6 @@ pub fn window_notices(view: &View, changes: &[Change]) -> Vec<String> {
 }
 
 /// The change that stores a node's report, if it has news. Other nodes' services are ignored.
-#[doc(hidden)]
 pub fn admit_readiness_report(
     view: &View,
     node: Id<Node>,
@@ -74,7 +72,6 @@ pub fn admit_readiness_report(
 }
 
 /// Admits that the waiting updates of `stack`, or all, disregard a node's windows and locks.
-#[doc(hidden)]
 pub fn admit_update_now(view: &View, node: Id<Node>, stack: Option<&str>) -> Result<PinOutcome> {
     check_level(view, "overriding an update window or lock", UPDATE_GUARD_LEVEL)?;
     let (key, slot) = (node.to_string(), Slot::Node(node));

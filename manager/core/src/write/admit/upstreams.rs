@@ -12,7 +12,6 @@ use crate::query::secrets::version;
 use crate::state::{Change, Key, Loan, Object, View};
 
 /// Refuses changes that leave an upstream without a usable key, or that return it to a replaced one.
-#[doc(hidden)]
 pub fn admit_upstreams(view: &View, changes: &[Change]) -> Result<()> {
     let (mut services, mut affects_secrets) = (Vec::new(), false);
     for change in changes {
@@ -103,11 +102,9 @@ pub(crate) fn grants(view: &View, task: &Task) -> Vec<UpstreamGrant> {
     let own = settings.upstreams.iter().map(|it| (service.meta.stack.as_str(), it));
     let lent = Loan::upstreams_of(view, service.id).iter();
     let lent = lent.filter(|it| settings.upstreams.iter().all(|own| own.name != it.name));
-    Vec::from_iter(own.chain(lent.map(|it| ("", it))).map(|(stack, upstream)| {
-        let mut grant = UpstreamGrant::default();
-        grant.upstream = upstream.clone();
-        grant.key = of_upstream(view, stack, upstream).map(|it| it.id);
-        grant
+    Vec::from_iter(own.chain(lent.map(|it| ("", it))).map(|(stack, upstream)| UpstreamGrant {
+        upstream: upstream.clone(),
+        key: of_upstream(view, stack, upstream).map(|it| it.id),
     }))
 }
 

@@ -18,9 +18,7 @@ use crate::state::View;
 use crate::write::volumes::moves::group::User;
 
 /// A row of the module's table.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum VolumeUse {
     Gone,
     InUse,
@@ -29,14 +27,12 @@ pub enum VolumeUse {
 }
 
 /// The names of the volumes that `node` backs up for services that are not scaled to 0.
-#[doc(hidden)]
 pub fn volumes_in_use(view: &View, node: &Node) -> Vec<String> {
     let chosen = chosen_volumes(view, node).into_iter();
     chosen.filter(|it| !it.is_missing && is_in_use(view, it)).map(|volume| volume.name).collect()
 }
 
 /// Applies the module's table.
-#[doc(hidden)]
 pub fn volume_use(view: &View, node: Id<Node>, name: &str) -> VolumeUse {
     let Some(node) = view.node(node).filter(|_| view.holds_volume(name, node)) else {
         return VolumeUse::Gone;

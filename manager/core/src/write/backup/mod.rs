@@ -7,7 +7,6 @@ mod last;
 mod original;
 mod pacing;
 mod rebuild;
-#[doc(hidden)]
 pub mod restore;
 mod settings;
 #[cfg(test)]
@@ -17,7 +16,6 @@ mod volumes;
 
 pub use self::coverage::{images, state_inputs};
 pub use self::credentials::{credentials, revoke_again};
-#[doc(hidden)]
 pub use self::last::{VolumeUse, volume_use, volumes_in_use};
 pub use self::original::{Original, OriginalWatch};
 pub use self::pacing::StatePacing;

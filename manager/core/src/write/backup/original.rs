@@ -15,7 +15,6 @@ use crate::state::BackupSettings;
 
 /// What a leader concludes about the original.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Original {
     /// It has uploaded a state since the last look.
     Running,

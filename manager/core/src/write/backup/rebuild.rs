@@ -41,7 +41,6 @@ const KEY: &str = "swarm";
 
 /// What the client asks of [`advance`].
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Request {
     /// The new nodes that replace lost ones with other host names.
     pub replacements: BTreeMap<String, String>,
@@ -55,7 +54,6 @@ pub struct Request {
 
 /// Data that is not restored yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Pending {
     /// Whether it is a volume or a store.
     pub is_volume: bool,
@@ -73,7 +71,6 @@ pub struct Pending {
 
 /// What is left of a rebuild.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Progress {
     /// Its record.
     pub rebuild: Rebuild,

@@ -111,13 +111,11 @@ impl BackupSettings {
     }
 
     /// Like [`Self::request`], for only the state and the stores' waiting writes.
-    #[doc(hidden)]
     pub fn flush(&mut self, date: Time) {
         self.flushed = Some(self.next_request(date));
     }
 
     /// Identifies the last request or flush. Nodes do not tell them apart.
-    #[doc(hidden)]
     pub fn last_flush(&self) -> Time {
         self.requested.max(self.flushed.unwrap_or_default())
     }

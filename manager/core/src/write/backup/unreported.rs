@@ -13,7 +13,6 @@ use crate::write::stores::StoreName;
 
 /// The data that belongs in a backup, that a node's tasks may have created, and that has no record.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct Unreported {
     /// Per-node stores.
     pub stores: BTreeSet<StoreName>,

@@ -20,7 +20,6 @@ const RESTART_MAX: Duration = Duration::from_secs(3600);
 
 /// The result of comparing the managers' clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Agreement {
     /// The date to follow.
     pub date: Time,

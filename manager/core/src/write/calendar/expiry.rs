@@ -23,7 +23,6 @@ impl View {
     }
 
     /// Whether a tenant has expired by `date`, and no administrator had suspended it before.
-    #[doc(hidden)]
     pub fn has_only_expired(&self, tenant: &Tenant, date: Time) -> bool {
         tenant.is_expired(date)
             && (!tenant.suspended || stored(self).tenants.contains(&tenant.name))

@@ -19,7 +19,6 @@ pub(super) const STEPS_MAX: usize = 128;
 
 /// Whether a leader's swarm time includes the period in which its manager was not running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SwarmClock {
     /// It has been confirmed since the manager started.
     Current,
@@ -29,7 +28,6 @@ pub enum SwarmClock {
 
 /// The result of accepting the calendar.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Accepted {
     /// The changes to commit.
     pub changes: Vec<Change>,

@@ -32,7 +32,6 @@ const RETIRED_PER_ROUTE_MAX: u64 = 2;
 
 /// What the leader has to do now.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Plan {
     /// Changes to commit first.
     pub changes: Vec<Change>,

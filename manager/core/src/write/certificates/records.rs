@@ -25,7 +25,6 @@ const ERROR_CHARS_MAX: usize = 600;
 
 /// Why an attempt to order a certificate failed.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Failure {
     /// The reason, for users.
     pub message: String,

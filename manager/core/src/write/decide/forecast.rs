@@ -11,7 +11,6 @@ use crate::query::updates::{changes_placement, spares_tasks};
 use crate::state::{Change, Object, Pin, Trial, View, name_some};
 
 /// The warnings for a write that `view`, the whole swarm's, has yet to apply.
-#[doc(hidden)]
 pub fn placement_warnings(view: &View, changes: &[Change]) -> Vec<String> {
     let moved = Vec::from_iter(changes.iter().filter_map(|change| {
         let Change::Update(Object::Service(next)) = change else { return None };

@@ -132,8 +132,7 @@ fn follows(status: &ScheduleStatus, schedule: &Schedule) -> bool {
 
 /// A job that gains a schedule finishes the iteration that it is working on.
 fn first_status(view: &View, service: &Service, job: JobStatus, date: Time) -> ScheduleStatus {
-    let mut status = ScheduleStatus::default();
-    status.iteration = job.iteration;
+    let mut status = ScheduleStatus { iteration: job.iteration, ..Default::default() };
     let is_requested = job.iteration > 0
         && view.tasks_of(service.id).all(|task| task.job_iteration != job.iteration);
     if is_requested || view.at_work(service.id) > 0 {

@@ -27,7 +27,6 @@ const HOSTNAME_CHARS_MAX: usize = 253;
 
 /// A machine's request for its first certificate.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct JoinRequest {
     secret: SecretBytes,
     /// The role, if the secret is that of a role's token.

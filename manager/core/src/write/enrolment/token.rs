@@ -15,7 +15,6 @@ const LABEL_BYTES_MAX: usize = 16 << 10;
 
 /// Whether a token admits new machines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TokenState {
     /// It does.
     Active,

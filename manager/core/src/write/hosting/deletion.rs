@@ -22,7 +22,6 @@ use crate::write::tenancy::lifecycle::expiry;
 
 /// Something that is deleted automatically.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Deletion {
     /// The tenant with this name.
     Tenant(String),

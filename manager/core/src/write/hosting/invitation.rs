@@ -101,7 +101,6 @@ impl Invitation {
     }
 
     /// The invitation with this name. The error is for an administrator.
-    #[doc(hidden)]
     pub fn named<'a>(view: &'a View, name: &str) -> Result<&'a Self> {
         view.get::<Self>(name).ok_or_else(|| {
             Error::not_found(format!("invitation {} not found", excerpt(name)))
@@ -110,7 +109,6 @@ impl Invitation {
     }
 
     /// The changes that remove the invitation `name`. Its tenants stay.
-    #[doc(hidden)]
     pub fn removal(view: &View, name: &str) -> Vec<Change> {
         let own = [view.remove_record::<Self>(name), view.remove_record::<Starter>(name)];
         own.into_iter().flatten().chain(Loan::removal(view, name)).collect()

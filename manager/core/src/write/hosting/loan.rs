@@ -10,8 +10,6 @@
 //! | the visitor's budget or the total is spent | refused, and not counted |
 //! | otherwise | counted in both |
 
-#![doc(hidden)]
-
 pub(super) mod balance;
 #[cfg(test)]
 mod tests;

@@ -16,17 +16,13 @@ use skep_api::levels::HOSTING_LEVEL;
 
 pub use self::deletion::{Deletion, admit_stack_expiry};
 pub use self::invitation::{VISITOR_NAME_BYTES_MAX, VISITOR_NAME_RULE, check_visitor_name};
-#[doc(hidden)]
 pub use self::loan::balance::{ApiFormat, Balance};
 pub use self::shared_images::admit_share_image;
 pub(crate) use self::template::check_provisioner;
 pub use self::template::check_provisioner_request;
-#[doc(hidden)]
 pub use self::update::{InvitationUpdate, LinkChange};
-#[doc(hidden)]
 pub use self::visitor::last_error;
 pub use crate::state::{Invitation, Starter, TenantTemplate};
-#[doc(hidden)]
 pub use crate::state::{Loan, Visitor};
 use crate::state::{View, needs_upgrade};
 

@@ -8,8 +8,6 @@
 //! | extend | each visitor's time grows, from now if it has expired; so does a fixed end for later visitors |
 //! | extend, for a visitor that an administrator suspended | its time grows, and it stays suspended |
 
-#![doc(hidden)]
-
 use std::time::Duration;
 
 use skep_api::levels::LINKS_LEVEL;
@@ -27,7 +25,6 @@ const EXPIRES: &str = "expires";
 
 /// What happens to an invitation's link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub enum LinkChange {
     #[default]
     Keep,
@@ -38,7 +35,6 @@ pub enum LinkChange {
 
 /// A request to change an invitation. An empty field changes nothing.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct InvitationUpdate {
     pub link: LinkChange,
     /// Including the spent ones.

@@ -5,8 +5,6 @@
 //! | an active visitor of the same invitation has shared it | that service |
 //! | anything else | the same refusal, whether or not the service exists |
 
-#![doc(hidden)]
-
 use skep_api::{Error, ErrorKind, Result, Service, TaskState, Tenant};
 
 use crate::state::{Change, Invitation, View, Visitor};

@@ -36,9 +36,7 @@ use crate::write::routes::passwords::secret_name;
 const SECRET_NAMES: [&str; 6] = ["SPIN_VARIABLE_", "PASS", "SECRET", "TOKEN", "KEY", "CREDENTIAL"];
 
 /// The kind of request that makes the changes.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub enum Occasion<'a> {
     /// An update of one service, or any rollback.
     Update,
@@ -54,7 +52,6 @@ pub fn removal_warnings(view: &View, changes: &[Change]) -> Vec<String> {
 }
 
 /// Applies the module's table to the whole swarm's `view`. Each line names its service.
-#[doc(hidden)]
 pub fn losses(view: &View, changes: &[Change], occasion: Occasion<'_>) -> Vec<String> {
     let service_of = |change: &Change| match change {
         Change::Create(Object::Service(it)) | Change::Update(Object::Service(it)) => Some(it.id),

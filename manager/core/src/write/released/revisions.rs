@@ -8,7 +8,6 @@ use skep_api::{Service, ServiceSpec, Time};
 use crate::write::revision::{History, members};
 
 /// The services that deploys pruned from a stack, and when.
-#[doc(hidden)]
 pub type Pruned = Vec<(Service, Time)>;
 
 /// Adds each recent moment for which all specs are known.

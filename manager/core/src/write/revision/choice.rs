@@ -28,7 +28,6 @@ use crate::{Action, Change, Key, Verb};
 
 /// Where a rollback goes.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Choice<'a> {
     /// The revision.
     pub revision: &'a StackRevision,

@@ -13,7 +13,6 @@ use crate::state::StackRevision;
 
 /// One changed setting. An added or removed service has only that of its image.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Difference {
     /// The service's name.
     pub service: String,

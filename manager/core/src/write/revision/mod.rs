@@ -271,7 +271,6 @@ pub fn is_recording(change: &Change) -> bool {
 
 impl View {
     /// The ID of the newest stored revision in which `service` has `spec`.
-    #[doc(hidden)]
     pub fn revision_of(&self, service: &Service, spec: &ServiceSpec) -> Option<&str> {
         let stack = service.spec.labels.get(STACK_LABEL)?;
         let (_, newest) = last_with(self, stack, stored(self, stack), spec)?;

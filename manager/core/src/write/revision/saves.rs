@@ -36,7 +36,6 @@ const UNLIMITED_SHARE: Bytes = Bytes::mib(128);
 
 /// One version of a service's code.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Version<'a> {
     /// The entry in which the service got it.
     pub entry: &'a StackRevision,
@@ -127,7 +126,6 @@ impl History<'_> {
 
     /// The last save of each service that ran, or else its last one, unless the service has that code
     /// or it is its [failed save](Self::failed_save). The service may be removed, reset or replaced.
-    #[doc(hidden)]
     pub fn unused_saves(&self) -> BTreeMap<&str, Version<'_>> {
         let mut unused = BTreeMap::new();
         for name in BTreeSet::from_iter(self.saves().map(|(_, _, save)| save.service.as_str())) {
@@ -255,13 +253,11 @@ pub(super) fn is_unstarted(view: &View, service: &Service) -> bool {
 
 impl View {
     /// The images of a stack's saves.
-    #[doc(hidden)]
     pub fn saves_of(&self, stack: &str) -> BTreeSet<Digest> {
         super::stored(self, stack).filter_map(|(_, entry)| Some(entry.save()?.image)).collect()
     }
 
     /// The images of all saves and starters, each with its stack.
-    #[doc(hidden)]
     pub fn saved_images(&self) -> impl Iterator<Item = (Digest, &str)> {
         self.all::<StackRevision>().flat_map(move |(key, entry)| {
             let stack = key.rsplit_once('/').map_or(key, |(stack, _)| stack);

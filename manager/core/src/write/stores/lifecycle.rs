@@ -14,7 +14,6 @@ const NAMED_MAX: usize = 20;
 
 /// What becomes of a store's data when its record stops pointing at it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Retirement {
     /// The node deletes it, now or when it returns.
     Delete,

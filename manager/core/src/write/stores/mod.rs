@@ -178,7 +178,6 @@ impl StoreName {
     }
 
     /// The store, for [`View::needs`].
-    #[doc(hidden)]
     pub fn resource(&self) -> Resource<'_> {
         Resource::Store { owner: &self.owner, label: &self.label, node: self.node }
     }

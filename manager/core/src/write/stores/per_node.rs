@@ -213,10 +213,11 @@ pub(super) fn assign(view: &View, node: Id<Node>, recorded: &[StoreName], table:
                 let location = StoreLocation { record, home_name: host_name(view, node) };
                 table.locations.entry(*service).or_default().insert(name.label.clone(), location);
             } else if name.shared().record(view).is_none() {
-                let mut grant = NodeStoreGrant::default();
-                grant.identity = name.identity(view);
-                grant.size_bytes = size_bytes;
-                grant.tenant = tenant.map(|tenant| (tenant.grant(), tenant.storage()));
+                let grant = NodeStoreGrant {
+                    identity: name.identity(view),
+                    size_bytes,
+                    tenant: tenant.map(|tenant| (tenant.grant(), tenant.storage())),
+                };
                 table.per_node.entry(*service).or_default().insert(name.label.clone(), grant);
             }
         }

@@ -9,7 +9,6 @@ use crate::write::replication::{group, new_home, replicate_later};
 
 /// An admitted creation, import, move or conversion of a store.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct StorePlan {
     /// The store.
     pub name: StoreName,

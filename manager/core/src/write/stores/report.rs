@@ -39,7 +39,6 @@ const UNLISTED_MAX: usize = 4096;
 
 /// A store's directory, as its node reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HeldStore {
     /// The directory's name.
     pub id: Id<StoreRecord>,
@@ -57,7 +56,6 @@ pub struct HeldStore {
 
 /// All store directories of a node.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct StoreReport {
     /// The encoded home, as the records of copies and disks have it.
     node: Id<Node>,
@@ -71,7 +69,6 @@ pub struct StoreReport {
 
 /// What the reporting node is told.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ReportOutcome {
     /// The directories to delete.
     pub delete: Vec<Id<StoreRecord>>,

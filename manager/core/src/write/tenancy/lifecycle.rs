@@ -33,7 +33,6 @@ const ADOPT: &str = "adopt";
 pub(crate) const TEMPLATE: &str = "template";
 /// A tenant to create or change.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct TenantRequest {
     /// Its name.
     pub name: String,

@@ -107,7 +107,6 @@ fn admit_service(view: &View, scope: Option<&str>, service: &Service) -> Result<
 
 /// The volumes among those that `specs` mount which keep their data when `stack` is restored, each
 /// with the stack or the service that it is kept for.
-#[doc(hidden)]
 pub fn foreign_volumes(
     view: &View,
     stack: &str,

@@ -24,7 +24,6 @@ pub(crate) mod copies;
 pub(crate) mod edit;
 pub(crate) mod home;
 pub(crate) mod inventory;
-#[doc(hidden)]
 pub mod moves;
 pub(crate) mod reboots;
 pub(crate) mod restored;

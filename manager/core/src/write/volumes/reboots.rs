@@ -10,7 +10,6 @@ use crate::state::{Change, OrderlyStop, View};
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// The change that must precede marking a node down after its goodbye, if it has volumes.
-#[doc(hidden)]
 pub fn note_orderly_stop(view: &View, node: Id<Node>) -> Option<Change> {
     let is_due = view.can_store_kind::<OrderlyStop>() && !view.volumes_on(node).is_empty();
     is_due.then(|| view.put_record(&node.to_string(), "", &OrderlyStop {}))

@@ -11,7 +11,7 @@ use skep_api::{Error, Id, Node, Result};
 use self::source::{Host, Source};
 pub(crate) use self::watch::follow_machine;
 use crate::port::Bound;
-use crate::{NodeOptions, addr};
+use crate::{JoinSettings, addr};
 
 /// The node's swarm membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,9 +53,9 @@ impl NodeAddresses {
     pub async fn new(
         advertise: &str,
         listen: &str,
-        options: &NodeOptions,
+        settings: &JoinSettings,
     ) -> Result<(Bound, Self)> {
-        let flags = flags(options);
+        let flags = flags(settings);
         let advertise = if advertise.is_empty() { &flags[0] } else { advertise };
         let listen = if listen.is_empty() { &flags[1] } else { listen };
         let listen_addr = addr::listen("")?;
@@ -122,13 +122,13 @@ impl NodeAddresses {
     }
 
     /// The place to start with, after the daemon's flags or the machine's addresses have changed.
-    pub(crate) async fn at_start(&self, options: &NodeOptions) -> Result<Self> {
-        let [advertise, listen] = changed_flags(Some(self), options);
+    pub(crate) async fn at_start(&self, settings: &JoinSettings) -> Result<Self> {
+        let [advertise, listen] = changed_flags(Some(self), settings);
         let mut place = self.amended(&advertise, &listen).await?;
         if !listen.is_empty() {
             place.bind()?;
         }
-        place.addressing.flags = flags(options);
+        place.addressing.flags = flags(settings);
         place.follow(&Host::read());
         if !can_bind(place.listen_addr.ip()) {
             // Listening everywhere would expose a port that the user has restricted.
@@ -186,8 +186,8 @@ impl NodeAddresses {
 }
 
 /// The daemon's `--advertise-addr` and `--listen-addr`; empty where `place` has applied that value.
-pub(crate) fn changed_flags(place: Option<&NodeAddresses>, options: &NodeOptions) -> [String; 2] {
-    let mut flags = flags(options);
+pub(crate) fn changed_flags(place: Option<&NodeAddresses>, settings: &JoinSettings) -> [String; 2] {
+    let mut flags = flags(settings);
     for (flag, applied) in flags.iter_mut().zip(place.iter().flat_map(|at| &at.addressing.flags)) {
         if flag == applied {
             flag.clear();
@@ -196,8 +196,8 @@ pub(crate) fn changed_flags(place: Option<&NodeAddresses>, options: &NodeOptions
     flags
 }
 
-fn flags(options: &NodeOptions) -> [String; 2] {
-    [&options.advertise_addr, &options.listen_addr].map(|flag| flag.clone().unwrap_or_default())
+fn flags(settings: &JoinSettings) -> [String; 2] {
+    [&settings.advertise_addr, &settings.listen_addr].map(|flag| flag.clone().unwrap_or_default())
 }
 
 fn can_bind(ip: IpAddr) -> bool {
@@ -218,7 +218,7 @@ mod tests {
     #[tokio::test]
     async fn a_node_that_listens_on_one_address_advertises_it() {
         let (_port, place) =
-            NodeAddresses::new("", "127.0.0.9:0", &NodeOptions::default()).await.unwrap();
+            NodeAddresses::new("", "127.0.0.9:0", &JoinSettings::default()).await.unwrap();
         assert_eq!(place.advertise_addr, place.listen_addr.to_string());
     }
 
@@ -232,12 +232,12 @@ mod tests {
             listen_addr: at,
             addressing: Addressing { flags, ..Addressing::fixed(at, at) },
         };
-        let options = NodeOptions {
+        let settings = JoinSettings {
             advertise_addr: Some("eth1".to_owned()),
             listen_addr: Some("wlan0".to_owned()),
-            ..NodeOptions::default()
+            ..JoinSettings::default()
         };
-        assert_eq!(changed_flags(Some(&place), &options), ["eth1", ""]);
-        assert_eq!(changed_flags(None, &options), ["eth1", "wlan0"]);
+        assert_eq!(changed_flags(Some(&place), &settings), ["eth1", ""]);
+        assert_eq!(changed_flags(None, &settings), ["eth1", "wlan0"]);
     }
 }

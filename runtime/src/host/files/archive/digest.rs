@@ -21,7 +21,6 @@ struct Hasher {
 
 impl FileTree {
     /// Archives a volume that no task uses. Fails if the archive would lack a file or a link.
-    #[doc(hidden)]
     pub fn archive_completely(&self, archive: &mut dyn Write) -> Result<(), Error> {
         let mut first_flaw = None;
         let mut warn = |flaw| {
@@ -38,7 +37,6 @@ impl FileTree {
     }
 
     /// Reads the whole volume for its digest.
-    #[doc(hidden)]
     pub fn content_digest(&self) -> Result<Digest, Error> {
         let mut hasher = Hasher { sum: Context::new(&SHA256), header: Vec::new(), remaining: 0 };
         self.archive_completely(&mut hasher)?;

@@ -14,7 +14,6 @@ const NAMES_MAX: usize = PATH_MAX / 2;
 
 /// A file, directory or symbolic link of a task.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
-#[non_exhaustive]
 pub struct PathStat {
     /// Its absolute path, without links among its parents.
     pub path: String,

@@ -363,8 +363,7 @@ mod tests {
             ("$SYS/#", "primary", true, OnEverySubscribe),
             ("$share/g/$SYS/#", "1", true, OnEverySubscribe),
         ] {
-            let mut grant = skep_api::TriggerGrant::default();
-            grant.is_primary = is_primary;
+            let grant = skep_api::TriggerGrant { is_primary, ..Default::default() };
             assert_eq!(super::retain_rule(filter, session, &grant), expected, "{filter} {session}");
         }
     }

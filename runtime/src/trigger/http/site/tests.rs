@@ -26,8 +26,7 @@ fn open(root: &std::path::Path) -> Site {
     let root = cap_std::fs::Dir::open_ambient_dir(root, cap_std::ambient_authority()).unwrap();
     let env = [("PUBLIC_A", "\"é"), ("KEY", "x"), ("NOT_PUBLIC_A", "x")];
     let env = env.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let mut settings = StaticSite::default();
-    settings.fallback = Some("index.html".to_owned());
+    let settings = StaticSite { fallback: Some("index.html".to_owned()) };
     Site::new(root, MemoryBudget::standalone(skep_api::Bytes::mib(8)), &env, &settings).unwrap()
 }
 

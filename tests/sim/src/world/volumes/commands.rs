@@ -230,8 +230,7 @@ impl Site {
         let stack = &self.stacks[stack];
         let Some(backup) = &stack.backup else { return Ok(Vec::new()) };
         view.check_volume_at_rest(&backup.volume)?;
-        let mut order = Order::default();
-        order.replaces_data = true;
+        let order = Order { replaces_data: true, ..Default::default() };
         restore::admit_begin(view, stack.name, order).map(|it| it.0)
     }
 

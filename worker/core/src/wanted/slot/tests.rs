@@ -60,8 +60,7 @@ impl Device {
     fn assign(&mut self, tasks: &[Owned]) {
         let mut set = vec![AssignmentItem::Secret(Id::from_u128(5), SecretBytes::new(vec![1]))];
         for (task, grant) in tasks.iter().cloned() {
-            let mut extension = GrantExtension::default();
-            extension.slot = Some(Box::new(grant));
+            let extension = GrantExtension { slot: Some(Box::new(grant)), ..Default::default() };
             set.push(Item::Grant(task.task, Arc::new(extension)).encode());
             set.push(AssignmentItem::Task(Box::new(task)));
         }

@@ -7,8 +7,7 @@ use super::*;
 
 async fn replace(swarm: &Swarm, archive: &[u8]) -> Result<(), Error> {
     let (volumes, archive) = (swarm.worker.volumes().clone(), archive.to_vec());
-    let mut grant = StorageGrant::default();
-    grant.replaces_files = true;
+    let grant = StorageGrant { replaces_files: true, ..Default::default() };
     let restore = move || skep_store::Volumes::restore(&volumes, "data", &grant, &mut &archive[..]);
     tokio::task::spawn_blocking(restore).await.expect("no panic")
 }

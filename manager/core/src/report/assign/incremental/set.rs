@@ -9,7 +9,6 @@ use crate::report::assign::is_equivalent;
 use crate::state::{Counts, Map};
 
 /// One version of an item.
-#[non_exhaustive]
 pub struct AssignedItem<C> {
     /// The item, encoded.
     pub item: AssignmentItem,
@@ -20,7 +19,6 @@ pub struct AssignedItem<C> {
 }
 
 /// An item that a node must add, replace or remove.
-#[non_exhaustive]
 pub struct ItemChange<'a, C> {
     /// Its key.
     pub key: AssignmentKey,

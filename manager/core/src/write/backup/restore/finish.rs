@@ -76,7 +76,6 @@ pub fn draft_finish(
 }
 
 /// A line of the plan for each thing that the restore gives up.
-#[doc(hidden)]
 pub fn plan_removals(
     view: &View,
     request: StackRequest,

@@ -29,7 +29,6 @@ const COMPLETIONS_MAX: u64 = 10_000;
 
 /// The services of a backed-up stack that run to completion, by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Runs(BTreeMap<String, Run>);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +46,6 @@ enum Run {
 
 /// What the client knows about the data that it restores.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct RestoredData {
     /// The runs in the backed-up state.
     pub runs: Runs,

@@ -14,8 +14,7 @@ const FAILED: &str = "job-failed: the last cron run of component tick (0 0 * * *
 
 /// MQTT if `expression` is empty, else that cron trigger.
 fn summary(expression: &str) -> TriggerSummary {
-    let mut summary = TriggerSummary::default();
-    summary.mqtt = expression.is_empty();
+    let mut summary = TriggerSummary { mqtt: expression.is_empty(), ..Default::default() };
     summary.cron.extend((!summary.mqtt).then(|| CronTrigger::new("tick", expression)));
     summary
 }

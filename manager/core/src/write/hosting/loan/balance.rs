@@ -13,9 +13,7 @@ const FORMATS: [(ApiFormat, &str, &str); 2] = [
 ];
 
 /// One upstream, as a visitor sees it.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Balance {
     pub name: String,
     pub allow: Vec<String>,
@@ -29,9 +27,7 @@ pub struct Balance {
 }
 
 /// The form of an API's requests.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ApiFormat {
     Anthropic,
     OpenAi,
@@ -40,7 +36,6 @@ pub enum ApiFormat {
 
 impl Loan {
     /// The upstreams that are lent to `tenant`.
-    #[doc(hidden)]
     pub fn balances(view: &View, tenant: &str) -> Vec<Balance> {
         let Some(invitation) = invitation_of(view, tenant) else { return Vec::new() };
         let balance = |upstream: &Upstream| {
@@ -106,8 +101,7 @@ mod tests {
             ("a.test", "GET /v1/messages", "Other GET /v1/messages"),
             ("a.test", "", "Other GET /"),
         ] {
-            let mut upstream = Upstream::default();
-            upstream.url = format!("https://{url}");
+            let mut upstream = Upstream { url: format!("https://{url}"), ..Default::default() };
             upstream.allow.extend(allow.split_terminator(',').map(str::to_owned));
             let (format, method, path) = example(&upstream);
             assert_eq!(format!("{format:?} {method} {path}"), expected);

@@ -42,7 +42,6 @@ const ERROR_CHARS_MAX: usize = 500;
 
 /// One attempt to check and copy the volumes of a move. It is void once it is no longer [`due`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Transfer {
     pub volumes: BTreeSet<String>,
     pub from: Id<Node>,
@@ -71,7 +70,6 @@ pub type Outcome = Result<Load, String>;
 
 /// Facts on the disk of one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Check {
     /// The volumes to which nothing has been written.
     pub blank: BTreeSet<String>,
