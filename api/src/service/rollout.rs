@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::option_fields::Fields;
+use crate::service::option_fields::Fields;
 use crate::{Error, Result, ServiceOption, ServiceSpec, excerpt, format_duration, parse_duration};
 
 /// Far more than a fleet has rings, and few enough to compare each with every node.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::KeyText;
-use crate::tenant::domain;
+use crate::swarm::tenant::domain;
 use crate::{Error, Result, excerpt};
 
 const DNS_PORT: u16 = 53;

@@ -127,7 +127,7 @@ impl BusOffer {
             mode: 0,
             simulation: None,
         };
-        crate::device::apply_settings(parts, |name, value| offer.set(name, value))
+        crate::service::device::apply_settings(parts, |name, value| offer.set(name, value))
             .map_err(invalid)?;
         if offer.watchdog.is_some() && offer.safe.is_none() {
             return Err(invalid("`watchdog` needs `safe`".to_owned()));

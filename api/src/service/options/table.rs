@@ -144,7 +144,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
     },
     ServiceOption {
         name: "external",
-        kind: Kind::List(|value| crate::external::parse_list(value).map(drop)),
+        kind: Kind::List(|value| crate::service::external::parse_list(value).map(drop)),
         example: r#""db.example.com:5432""#,
         help: "The server outside the swarm that the service stands for, as `HOST:PORT`, or as a \
                list of `PORT=HOST:PORT`. Its image is not run. `--external` sets this option. See \

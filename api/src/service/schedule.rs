@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::option_fields::Fields;
+use crate::service::option_fields::Fields;
 use crate::{Error, Record, Result, ServiceSpec, Time, excerpt};
 
 /// The longest expression: room for a list of every minute and every hour.

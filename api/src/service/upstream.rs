@@ -171,7 +171,8 @@ impl Upstream {
             && !self.name.contains(char::is_uppercase)
             && !self.name.ends_with('-')
             && self.name != "localhost";
-        let is_url = self.url.len() <= TEXT_BYTES_MAX && crate::llm::base_url(&self.url).is_some();
+        let is_url =
+            self.url.len() <= TEXT_BYTES_MAX && crate::service::llm::base_url(&self.url).is_some();
         let (header, scheme) = self.header_parts();
         let is_header = consists_of(header, "-_")
             && !RESERVED_HEADERS.iter().any(|it| header.eq_ignore_ascii_case(it))

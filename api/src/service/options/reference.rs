@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 use super::declaration::{Kind, OptionChange, ServiceOption};
 
 const INTRODUCTION: &str = "\
-<!-- Generated from api/src/options/table.rs by `cargo xtask fix`. -->
+<!-- Generated from api/src/service/options/table.rs by `cargo xtask fix`. -->
 # Service options
 
 Set Skep's own options under a service's `x-skep` key, or as service labels named `skep.OPTION`

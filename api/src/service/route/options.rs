@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::parse::refused;
-use crate::trusted_proxies::parse_network;
+use crate::swarm::trusted_proxies::parse_network;
 use crate::{Error, Result, ServiceOption, parse_duration};
 
 /// Nodes scan the list for each request. Large CDNs publish a few hundred ranges.

@@ -122,7 +122,7 @@ impl SwarmSettings {
             }
             "tenant-domain" if value.is_empty() => self.tenant_domain.clear(),
             "tenant-domain" => {
-                let domain = crate::tenant::domain(value);
+                let domain = crate::swarm::tenant::domain(value);
                 self.tenant_domain = domain.ok_or_else(|| invalid("a domain like example.com"))?;
             }
             "ui-host" => self.web_ui.set_authority(value)?,
@@ -173,9 +173,10 @@ impl SwarmSettings {
 fn reserved_names(list: &str) -> Result<BTreeSet<String>> {
     let parse = |entry: &str| {
         // Unlike a host name, a stack name may begin with a digit.
-        let is_stack = crate::egress::is_name(&format!("{entry}.x")) && !entry.contains('.');
+        let is_stack =
+            crate::service::egress::is_name(&format!("{entry}.x")) && !entry.contains('.');
         let name = is_stack.then(|| entry.to_ascii_lowercase());
-        name.or_else(|| crate::tenant::domain(entry)).ok_or_else(|| {
+        name.or_else(|| crate::swarm::tenant::domain(entry)).ok_or_else(|| {
             Error::invalid(format!(
                 "reserved-names must be names like `www` or hosts like `www.example.com`, got `{}`",
                 excerpt(entry)

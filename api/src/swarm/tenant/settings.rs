@@ -128,7 +128,7 @@ fn ports(text: &str) -> Option<(u16, u16)> {
 /// A domain name in lower case.
 pub(crate) fn domain(text: &str) -> Option<String> {
     let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
-    crate::egress::is_name(&name).then_some(name)
+    crate::service::egress::is_name(&name).then_some(name)
 }
 
 fn registry(text: &str) -> Option<String> {

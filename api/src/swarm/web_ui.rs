@@ -41,10 +41,10 @@ impl WebUiSettings {
     pub(crate) fn set_authority(&mut self, value: &str) -> Result<()> {
         let parse = || match value.split_once(':') {
             None if value.is_empty() => Some((String::new(), None)),
-            None => Some((crate::tenant::domain(value)?, None)),
+            None => Some((crate::swarm::tenant::domain(value)?, None)),
             Some((host, port)) => {
                 let port = port.parse::<std::num::NonZeroU16>().ok()?;
-                Some((crate::tenant::domain(host)?, Some(port.get())))
+                Some((crate::swarm::tenant::domain(host)?, Some(port.get())))
             }
         };
         (self.host, self.port) = parse().ok_or_else(|| {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::option_fields::Fields;
+use crate::service::option_fields::Fields;
 use crate::{
     Error, Mode, NanoCpus, Result, ScaleToZero, ServiceOptions, ServiceSpec, parse_duration,
 };

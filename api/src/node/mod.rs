@@ -1,0 +1,20 @@
+//! What managers and nodes tell each other.
+
+pub(crate) mod assignment;
+pub(crate) mod backup;
+pub(crate) mod binds;
+pub mod capability;
+pub(crate) mod condition;
+pub(crate) mod extension;
+pub(crate) mod grant;
+pub(crate) mod item;
+pub mod membership;
+pub(crate) mod node_runs;
+pub mod profile;
+pub(crate) mod session_timing;
+pub(crate) mod slot;
+pub(crate) mod standard_streams;
+pub(crate) mod storage;
+pub(crate) mod store;
+pub(crate) mod store_group;
+pub(crate) mod volume_report;
