@@ -74,7 +74,7 @@ fn self_sign(mut params: CertificateParams, key: &KeyPair) -> Result<LocalCa> {
     // Browsers refuse two certificates with the same issuer and serial number.
     params.serial_number = Some(random::<16>().map_err(internal)?.to_vec().into());
     let certificate = params.self_signed(key).map_err(internal)?.pem();
-    Ok(LocalCa { certificate, key: KeyText(key.serialize_pem()),  })
+    Ok(LocalCa { certificate, key: KeyText(key.serialize_pem()) })
 }
 
 /// A certificate with a new key for each host.

@@ -29,7 +29,6 @@ impl Control {
             expires_at: request.lifetime_ns.map(|nanos| date.after(Duration::from_nanos(nanos))),
             uses_max: request.uses_max,
             needs_approval: request.needs_approval,
-            
         };
         let (name, secret) = (request.name, fresh::<SECRET_LEN>()?);
         let token =

@@ -150,7 +150,6 @@ impl Inner {
                 .filter(is_wanted)
                 .map(|it| visitor_row(&view, it, date))
                 .collect(),
-            
         }
     }
 
@@ -174,7 +173,6 @@ impl Inner {
             configs: configs.map(|config| (&config.spec).into()).collect(),
             spec: Some((&spec).into()),
             sources: Some(sources),
-            
         };
         Ok(project)
     }

@@ -208,7 +208,6 @@ impl Inner {
             let response = pb::PinNodeResponse {
                 services: pins.services,
                 warnings: [pins.warnings, images.clone()].concat(),
-                
             };
             Ok((pins.changes, response))
         })
@@ -291,7 +290,6 @@ impl Inner {
             pinned: self
                 .write(|view, _| Ok(revision::admit_build(view, scope, stack, image)))
                 .await?,
-            
         };
         Ok(response)
     }

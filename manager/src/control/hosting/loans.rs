@@ -67,7 +67,7 @@ impl Loans for LoanService {
             let stored = Invitation::named(view, &invitation)?;
             let (change, warnings) =
                 Loan::admit(view, (&invitation, stored.uses), &upstreams, &remove)?;
-            let response = pb::UpdateLoanResponse { warnings,  };
+            let response = pb::UpdateLoanResponse { warnings };
             // The first change fails if the invitation was removed meanwhile.
             Ok((vec![view.put_record(&invitation, "", stored), change], response))
         });

@@ -80,9 +80,9 @@ impl<E: Engine> Supervisor<E> {
             }
             if entry.has_written_layer {
                 report.written_layers.push(id.to_string());
-                let mut row = pb::TaskFiles::default();
-                (row.task, row.paths) = (id.to_string(), running.written_files());
-                written.tasks.push(row);
+                written
+                    .tasks
+                    .push(pb::TaskFiles { task: id.to_string(), paths: running.written_files() });
             }
             if entry.has_baseline_code {
                 report.baseline_tasks.push(id.to_string());
@@ -100,21 +100,25 @@ impl<E: Engine> Supervisor<E> {
         }
         report.full_stores.extend(self.parts.stores.full().iter().map(ToString::to_string));
         report.failing_devices.clone_from(&self.parts.serial_ports.buses.faults().borrow());
-        for list in [
-            &mut report.failing_requests,
-            &mut report.failing_triggers,
-            &mut report.unreachable_routes,
-            &mut report.unreachable_ports,
-            &mut report.unusable_checks,
-            &mut report.written_layers,
-            &mut report.baseline_tasks,
-            &mut report.full_stores,
-        ] {
-            list.truncate(REPORTED_MAX);
-        }
-        self.parts.reports.set_faults(report);
+        self.parts.reports.set_faults(truncated(report));
         written.tasks.truncate(REPORTED_MAX);
         self.parts.reports.set_written_files(written);
         changed.into_iter().for_each(|id| self.advance(id));
     }
+}
+
+fn truncated(mut report: pb::ReportFaultsRequest) -> pb::ReportFaultsRequest {
+    for list in [
+        &mut report.failing_requests,
+        &mut report.failing_triggers,
+        &mut report.unreachable_routes,
+        &mut report.unreachable_ports,
+        &mut report.unusable_checks,
+        &mut report.written_layers,
+        &mut report.baseline_tasks,
+        &mut report.full_stores,
+    ] {
+        list.truncate(REPORTED_MAX);
+    }
+    report
 }

@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::storage::report_progress;
 use super::{Entry, Event, Parts, Prepared, Supervisor, health_of, prepare, refused, spawn};
-use crate::fabric::Member;
+use crate::fabric::{Member, TaskNetwork};
 use crate::ingress::balance::Load;
 use crate::tasks::engine::{Engine, Ready, Running};
 use crate::tasks::health::{self, Finding, Patient};
@@ -128,12 +128,8 @@ impl<E: Engine> Supervisor<E> {
         };
         let console = self.parts.console(task, &granted, &output);
         let output = console.as_ref().map_or(output, RunConsole::output);
-        let network = Arc::new(self.parts.fabric.join(task).with_docker_api(&granted));
-        network.exit().attach(plan::hosts(task, &granted), &output);
+        let network = self.parts.join_network(task, &granted, &output);
         let member = network.member().clone();
-        member.attach(&output);
-        member.set_any_listener(granted.any_listener);
-        member.set_route_ports(&granted.route_ports);
         let (network, serial_ports) = claims.serve(network, &output);
         let network = self.updates.serve(network, (id, entry.runs + 1), &granted, &output);
         let telemetry = tracer.map(|tracer| tracer.guest_telemetry(task));
@@ -164,16 +160,17 @@ impl<E: Engine> Supervisor<E> {
                 entry.waiter = Some(spawn(report_end(id, waited, server, sender)));
                 self.parts.present.wanted(task);
                 self.parts.present.started(id, &running, member.requests.clone());
+                let (request, in_shell) = (granted.health_request, in_shell.check);
+                // A task that resumes has been accepted before.
+                let is_new = task.status.state < TaskState::Running;
+                let conditions = if is_new { granted.start_conditions } else { Default::default() };
                 let patient = Patient {
                     kind,
                     member,
-                    request: granted.health_request,
+                    request,
                     running: running.clone(),
-                    in_shell: in_shell.check,
-                    // A task that resumes has been accepted before.
-                    conditions: Some(granted.start_conditions)
-                        .filter(|_| task.status.state < TaskState::Running)
-                        .unwrap_or_default(),
+                    in_shell,
+                    conditions,
                 };
                 entry.begin_run(id, &*ready, (health, patient), &self.sender);
                 (entry.running, entry.serial_ports) = (Some(running), serial_ports);
@@ -307,6 +304,21 @@ impl<E: Engine> Parts<E> {
             self.volumes.check_recorded(&granted.storage)?;
             keeper.map_or(Ok(()), |keeper| self.volumes.check_kept(&keeper))
         })
+    }
+
+    fn join_network(
+        &self,
+        task: &Assignment,
+        granted: &GrantExtension,
+        output: &Arc<dyn Output>,
+    ) -> Arc<TaskNetwork> {
+        let network = Arc::new(self.fabric.join(task).with_docker_api(granted));
+        network.exit().attach(plan::hosts(task, granted), output);
+        let member = network.member();
+        member.attach(output);
+        member.set_any_listener(granted.any_listener);
+        member.set_route_ports(&granted.route_ports);
+        network
     }
 
     /// The console of a run that users can attach to.

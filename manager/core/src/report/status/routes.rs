@@ -48,10 +48,8 @@ pub fn route_statuses<'a>(view: &View, visible: &'a View) -> Vec<RouteStatus<'a>
     }
     let mut all = Vec::new();
     for service in visible.routed_services() {
-        let (tasks, name) = (routed_tasks(view, service).count(), &service.spec.name);
-        let is_unreachable = view
-            .tasks_of(service.id)
-            .any(|task| task.is_wanted() && NodeFaults::has_unreachable_route(view, task));
+        let tasks = routed_tasks(view, service).count();
+        let task_errors = task_errors(view, service, tasks);
         for (index, route) in visible.routes_of(service.id).iter().enumerate() {
             if !served.contains(&(service.id, &route.host, &route.path)) {
                 continue;
@@ -62,12 +60,7 @@ pub fn route_statuses<'a>(view: &View, visible: &'a View) -> Vec<RouteStatus<'a>
                 errors.extend_from_slice(&outdated[usize::from(route.needs_options())]);
             }
             let needs_task = route.redirect_to.is_none() && route.maintenance.is_none();
-            if needs_task && tasks == 0 && !service.is_asleep() {
-                errors.push(format!("no healthy task; see `skep service ps {name}`"));
-            }
-            if needs_task && is_unreachable {
-                errors.push(format!("a route of its service reaches no listener; see `skep service ps --no-trunc {name}`"));
-            }
+            errors.extend(task_errors.iter().filter(|_| needs_task).cloned());
             let mut own = Vec::new();
             if let Some(secret) = passwords::secret_name(route)
                 && passwords::file(view, service, secret).is_none()
@@ -104,6 +97,21 @@ pub fn route_statuses<'a>(view: &View, visible: &'a View) -> Vec<RouteStatus<'a>
         (&route.host, &route.path, &service.spec.name)
     });
     all
+}
+
+/// What keeps the routes of `service`, which has this many `healthy` tasks, from reaching one.
+fn task_errors(view: &View, service: &Service, healthy: usize) -> Vec<String> {
+    let (mut errors, name) = (Vec::new(), &service.spec.name);
+    if healthy == 0 && !service.is_asleep() {
+        errors.push(format!("no healthy task; see `skep service ps {name}`"));
+    }
+    let mut wanted = view.tasks_of(service.id).filter(|task| task.is_wanted());
+    if wanted.any(|task| NodeFaults::has_unreachable_route(view, task)) {
+        errors.push(format!(
+            "a route of its service reaches no listener; see `skep service ps --no-trunc {name}`"
+        ));
+    }
+    errors
 }
 
 /// Warnings for a deploy of `spec` about nodes that will not serve its routes, ways around their
