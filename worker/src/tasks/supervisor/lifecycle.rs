@@ -4,7 +4,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{Assignment, Error, GrantExtension, HealthGrant, Id, Task, TaskState, Verdict};
+use skep_api::{
+    Assignment, Error, GrantExtension, HealthGrant, Id, Task, TaskState, Verdict, WorkloadKind,
+};
 use skep_runtime::{Outcome, Output, Plan};
 use skep_worker_core::{Cause, Pressure, Run, shortened_grace};
 use tokio::sync::{mpsc, watch};
@@ -15,6 +17,7 @@ use super::storage::report_progress;
 use super::{Entry, Event, Parts, Prepared, Supervisor, health_of, prepare, refused, spawn};
 use crate::fabric::{Member, TaskNetwork};
 use crate::ingress::balance::Load;
+use crate::tasks::children::ShellCheck;
 use crate::tasks::engine::{Engine, Ready, Running};
 use crate::tasks::health::{self, Finding, Patient};
 use crate::tasks::streams::consoles::RunConsole;
@@ -160,18 +163,7 @@ impl<E: Engine> Supervisor<E> {
                 entry.waiter = Some(spawn(report_end(id, waited, server, sender)));
                 self.parts.present.wanted(task);
                 self.parts.present.started(id, &running, member.requests.clone());
-                let (request, in_shell) = (granted.health_request, in_shell.check);
-                // A task that resumes has been accepted before.
-                let is_new = task.status.state < TaskState::Running;
-                let conditions = if is_new { granted.start_conditions } else { Default::default() };
-                let patient = Patient {
-                    kind,
-                    member,
-                    request,
-                    running: running.clone(),
-                    in_shell,
-                    conditions,
-                };
+                let patient = patient(task, granted, (kind, &running), member, in_shell.check);
                 entry.begin_run(id, &*ready, (health, patient), &self.sender);
                 (entry.running, entry.serial_ports) = (Some(running), serial_ports);
                 self.sample_soon();
@@ -291,6 +283,20 @@ impl Entry {
         self.checker =
             is_checked.then(|| check_health(id, self.runs, health, patient, sender.clone()));
     }
+}
+
+fn patient(
+    task: &Assignment,
+    granted: GrantExtension,
+    (kind, running): (WorkloadKind, &Arc<dyn Running>),
+    member: Arc<Member>,
+    in_shell: Option<ShellCheck>,
+) -> Patient {
+    // A task that resumes has been accepted before.
+    let is_new = task.status.state < TaskState::Running;
+    let conditions = if is_new { granted.start_conditions } else { Default::default() };
+    let (request, running) = (granted.health_request, running.clone());
+    Patient { kind, member, request, running, in_shell, conditions }
 }
 
 impl<E: Engine> Parts<E> {
