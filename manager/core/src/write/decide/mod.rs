@@ -1,7 +1,7 @@
 //! The leader's reconcilers.
 //!
 //! The leader's loop calls [`decide`] with a view, the dirty objects and the time. It returns
-//! changes and keeps no state. The reconcilers run in a fixed order over a draft, so one pass turns
+//! changes and keeps no state. The reconcilers run in fixed [`phases`] over a draft, so one pass turns
 //! a new service into tasks with addresses and nodes. It is idempotent: after its changes are
 //! applied, another pass returns none.
 //!
@@ -52,6 +52,7 @@ mod level;
 pub(crate) mod moves;
 mod nodes;
 mod order_fallback;
+mod phases;
 mod pins;
 mod place;
 pub(crate) mod prefetch;
@@ -139,7 +140,7 @@ pub fn decide_with(
 ) -> Decision {
     #[cfg(feature = "planted-bugs")]
     let now = planted_now(view, dirty, now);
-    let mut pass = Pass {
+    let pass = Pass {
         stored: view,
         draft: Draft::new(view, now.max(view.time())),
         dirty: dirty.expanded(view),
@@ -148,57 +149,7 @@ pub fn decide_with(
         ids,
         is_busy,
     };
-    if !std::mem::take(&mut pass.dirty.networks).is_empty() {
-        pass.step(|view, _, _| subnet::allocate(view));
-    }
-    pass.step(|view, now, _| enrolment::reconcile(view, now));
-    if std::mem::take(&mut pass.dirty.authority) || !pass.dirty.nodes.is_empty() {
-        pass.step(|view, _, ids| rotation::finish(view, ids));
-    }
-    pass.stops();
-    // First, because a rollback writes its service.
-    pass.updates();
-    pass.step(|view, now, _| expiry::reconcile(view, now));
-    pass.mark_affected_by_records();
-    pass.tenants();
-    let mut services = pass.services();
-    let nodes = pass.nodes();
-    pass.level(&nodes);
-    pass.volumes(&services, !(nodes.is_empty() && dirty.records.is_empty()));
-    pass.slots();
-    if dirty.has_calendar(view) {
-        pass.step(|view, now, _| schedule::rewind(view, now));
-        pass.step(|view, now, _| triggers::rewind(view, now));
-        services.extend(standing::jobs(view).map(|job| job.id));
-    }
-    pass.step(|view, now, _| schedule::reconcile(view, now));
-    // A new run concerns all slots of its job.
-    services.extend(&pass.dirty.services);
-    // After the restarts, because a slot that they give up lets a waiting slot start.
-    pass.jobs_with_hand_overs(&services, &nodes);
-    // Again, because tasks that the restarts stopped are no longer in flight.
-    pass.updates();
-    pass.pins();
-    pass.missed_secrets(&services);
-    pass.remove_stale_node_records();
-    pass.step(|view, _, _| crate::write::undone::clean_up(view));
-    pass.step(|view, _, _| crate::query::orphans::clean_up(view));
-    pass.step(refresh::reconcile);
-    pass.volumes_of_new_tasks();
-    pass.step(|view, _, _| place::end(view));
-    // After all steps that start or stop tasks, so that a node learns of both together.
-    pass.step(|view, now, _| triggers::reconcile(view, now));
-    pass.step(|view, _, _| crate::write::admit::failing_cron::clean_up(view));
-    pass.prune_retained(&services);
-    pass.step(|view, _, _| crate::write::revision::clean_up(view));
-    let placed = pass.place();
-    pass.reap();
-    pass.draft.close(placed);
-    pass.rebalance();
-    pass.leave_updates();
-    pass.leave_drains();
-    pass.left.services.append(&mut pass.dirty.services);
-    Decision { changes: pass.draft.finish(), left: pass.left }
+    pass.run(dirty)
 }
 
 /// The next deadline at which [`decide`] must run without an event, and its reason.
