@@ -45,7 +45,7 @@ impl Format {
     pub(crate) fn of(path: &Path) -> Option<Self> {
         Some(match &*path.file_name()?.to_string_lossy() {
             ".htaccess" | "httpd.conf" => Self::Apache,
-            "Caddyfile" => Self::Caddy,
+            name if name.split('.').any(|part| part == "Caddyfile") => Self::Caddy,
             "vercel.json" | "now.json" => Self::Keys(VERCEL),
             "netlify.toml" => Self::Keys(NETLIFY),
             "staticwebapp.config.json" => Self::Keys(AZURE),

@@ -17,8 +17,9 @@ use crate::formats::proxy::{Finding, is_listed};
 const FIX: &str = "protect such files in `_headers` or leave them out, and remove the setting";
 const MAY_PUBLISH: Effect =
     Effect::risky("the site may publish files that were not public with that setting", FIX);
-/// The usual names of nginx's settings.
-const OF_NGINX: &str = "nginx.conf default.conf";
+/// The usual names of nginx's settings, and of their directories.
+const NGINX_STEMS: &str = "app default server site vhost";
+const NGINX_DIRECTORIES: &str = "conf.d sites-available sites-enabled";
 /// Azure's earlier file of rules. Apps have other files of that name.
 const OF_AZURE: &str = "routes.json";
 
@@ -86,7 +87,7 @@ pub(super) fn check(
     report: &mut Report,
 ) {
     let Location { facts, root, .. } = location;
-    let is_nginx = |path: &Path| of_container.is_none() && has_name(path, OF_NGINX);
+    let is_nginx = |path: &Path| of_container.is_none() && may_be_nginx(path);
     selection.entries.retain(|name, path| {
         let is_rule_file = facts.has_file(&path) && (Format::of(path).is_some() || is_nginx(path));
         !is_rule_file && of_container.is_none_or(|it| !it.omitted.contains(name))
@@ -154,15 +155,21 @@ fn is_function(file: &Path) -> bool {
     file.starts_with("api") && is_listed("cjs go js mjs py rb rs ts tsx", &extension)
 }
 
-fn has_name(path: &Path, names: &str) -> bool {
-    is_listed(names, &path.file_name().unwrap_or_default().to_string_lossy())
+/// Other `.conf` files may be downloads.
+fn may_be_nginx(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let is_hinted = path.to_string_lossy().contains("nginx")
+        || path.iter().any(|it| is_listed(NGINX_DIRECTORIES, &it.to_string_lossy()));
+    let (stem, rest) = name.split_once(".conf").unwrap_or((&name, "none"));
+    matches!(rest, "" | ".template" | ".tmpl" | ".erb" | ".j2")
+        && (is_hinted || is_listed(NGINX_STEMS, stem))
 }
 
 /// The path and text of each, without the copies that a bundler has made.
 fn rule_files<'a>(all: &[&'a Facts]) -> Vec<(&'a Path, Option<String>)> {
     let is_wanted = |path: &Path| {
         Format::of(path).is_some()
-            || has_name(path, OF_NGINX)
+            || may_be_nginx(path)
             || path.ends_with(OF_AZURE)
             || site_rules::is_rule_file(&path.to_string_lossy())
     };
