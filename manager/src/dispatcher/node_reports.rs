@@ -126,7 +126,8 @@ impl RequestReports for Dispatcher {
                 let Ok(task) = row.task.parse() else { continue };
                 let all = RequestOutcomes::new(row.failed, row.total);
                 let earlier = RequestOutcomes::new(row.earlier_failed, row.earlier_total);
-                tally.report(&view, peer.node, task, (all, earlier), LatestRequests(row.latest));
+                let latest = (LatestRequests(row.latest), row.unanswered);
+                tally.report(&view, peer.node, task, (all, earlier), latest);
             }
             pb::ReportRequestsResponse {}
         }))

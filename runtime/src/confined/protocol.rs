@@ -236,6 +236,7 @@ pub(super) struct Status {
     counters: [u64; 10],
     outcomes: skep_api::RequestOutcomes,
     latest_requests: skep_api::LatestRequests,
+    unanswered: u64,
     #[serde(deserialize_with = "bounded")]
     latencies: Vec<u64>,
     waits_to_write: bool,
@@ -279,6 +280,7 @@ impl Status {
             counters,
             outcomes: stats.outcomes,
             latest_requests: stats.latest_requests,
+            unanswered: stats.unanswered,
             latencies,
             waits_to_write: stats.waits_to_write,
             has_written_layer: stats.has_written_layer,
@@ -306,6 +308,7 @@ impl Status {
             events,
             outcomes: self.outcomes,
             latest_requests: self.latest_requests,
+            unanswered: self.unanswered.min(COUNTER_MAX),
         }
     }
 }

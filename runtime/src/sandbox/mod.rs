@@ -70,6 +70,8 @@ pub struct SandboxStats {
     pub outcomes: RequestOutcomes,
     /// The last of its HTTP requests.
     pub latest_requests: skep_api::LatestRequests,
+    /// See [`RequestCounter::unanswered`](crate::RequestCounter::unanswered).
+    pub unanswered: u64,
     /// Whether it has written outside its mounts.
     pub has_written_layer: bool,
 }
@@ -256,7 +258,7 @@ impl Sandbox {
     pub fn stats(&self) -> SandboxStats {
         let mut outcomes = RequestOutcomes::default();
         self.triggers.iter().for_each(|trigger| outcomes += trigger.outcomes());
-        let latest_requests = self.triggers.iter().find_map(|trigger| trigger.latest_requests());
+        let counter = self.triggers.iter().find_map(|trigger| trigger.request_counter());
         SandboxStats {
             cpu: self.cpu_time(),
             throttled: self.throttled_time(),
@@ -266,7 +268,8 @@ impl Sandbox {
             waits_to_write: self.waits_to_write(),
             events: self.triggers.iter().map(|trigger| trigger.events_in_flight()).sum(),
             outcomes,
-            latest_requests: latest_requests.unwrap_or_default(),
+            latest_requests: counter.map(|it| it.latest()).unwrap_or_default(),
+            unanswered: counter.map_or(0, |it| it.unanswered()),
             has_written_layer: self.task.extension.layer.as_ref().is_some_and(|it| it.is_written()),
         }
     }

@@ -97,7 +97,7 @@ pub(crate) trait Running: Any + Send + Sync {
     }
 
     /// Its last HTTP requests, if it serves any.
-    fn latest_requests(&self) -> Option<skep_api::LatestRequests> {
+    fn request_counter(&self) -> Option<&crate::RequestCounter> {
         None
     }
 

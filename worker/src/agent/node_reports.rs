@@ -240,7 +240,7 @@ impl NodeReports {
         }
     }
 
-    /// Reports a rise in failures at once, and other changes once per heartbeat period.
+    /// Reports a rise in failures and the wait for a first response at once, and other changes once per heartbeat period.
     async fn follow_requests(&self, period: impl Fn() -> Duration) {
         let mut reported = BTreeMap::<Id<Task>, WatchedRequests>::new();
         let mut due_at = Instant::now();
@@ -251,8 +251,9 @@ impl NodeReports {
             let mut changed = Vec::from_iter(tasks.into_iter().filter(|(id, it)| known(id) != *it));
             // A steady trickle of failures soon stops being urgent.
             let is_urgent = |(task, now): &(Id<Task>, WatchedRequests)| {
-                let WatchedRequests { all: before, latest, .. } = known(task);
+                let WatchedRequests { all: before, latest, unanswered, .. } = known(task);
                 now.all.failed.saturating_sub(before.failed) > before.failed / 8
+                    || (now.unanswered == 0) != (unanswered == 0)
                     || (before.failed > 0 && now.latest.has_recovered() && !latest.has_recovered())
             };
             changed.order_by_key(|row| !is_urgent(row));
@@ -282,6 +283,7 @@ impl NodeReports {
             earlier_total: requests.earlier.total,
             earlier_failed: requests.earlier.failed,
             latest: requests.latest.0,
+            unanswered: requests.unanswered,
         }));
         self.requests.clone().report_requests(pb::ReportRequestsRequest { tasks }).await.map(drop)
     }

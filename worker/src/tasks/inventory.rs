@@ -80,6 +80,8 @@ pub(crate) struct WatchedRequests {
     /// Those that preceded the roll-out.
     pub(crate) earlier: RequestOutcomes,
     pub(crate) latest: LatestRequests,
+    /// Those of its current run that wait for its first good response.
+    pub(crate) unanswered: u64,
 }
 
 /// A shared handle to the list of this node's tasks.
@@ -155,7 +157,7 @@ impl Present {
     pub(crate) fn ended(&self, task: Id<Task>) {
         let mut state = self.lock();
         if let Some(watched) = state.watched.get(&task).map(|it| state.with_run(task, *it)) {
-            state.watched.insert(task, watched);
+            state.watched.insert(task, WatchedRequests { unanswered: 0, ..watched });
         }
         state.on_sockets.remove(&task);
         let running = state.running.remove(&task).and_then(|running| running.upgrade());
@@ -281,11 +283,13 @@ impl State {
     fn with_run(&self, task: Id<Task>, mut requests: WatchedRequests) -> WatchedRequests {
         let stats = self.running.get(&task).and_then(|running| running.upgrade()?.stats());
         let on_sockets = self.on_sockets.get(&task).map(|it| (it.outcomes(), it.latest()));
-        let of_handler = stats.map(|it| (it.outcomes, it.latest_requests));
+        let of_handler = stats.as_ref().map(|it| (it.outcomes, it.latest_requests));
         for (all, latest) in on_sockets.into_iter().chain(of_handler).filter(|it| it.0.total > 0) {
             requests.all += all;
             requests.latest = latest;
         }
+        let on_sockets = self.on_sockets.get(&task).map_or(0, |it| it.unanswered());
+        requests.unanswered = on_sockets + stats.map_or(0, |it| it.unanswered);
         requests
     }
 

@@ -8,10 +8,10 @@
 //! | the server writes a status line | has failed if the status is 500 or above |
 //! | the server closes the connection | has failed |
 //! | the client leaves | has failed if it waited for [`WAIT_MAX`] |
-//! | the server writes anything else | is not HTTP, and is not counted |
+//! | the server writes anything else | has failed if it is the connection's first and names HTTP/1; otherwise it is not counted |
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -33,9 +33,33 @@ pub struct RequestCounter {
     /// The handlers that failed, before or after their response began.
     faults: AtomicU64,
     latest: AtomicU64,
+    /// The requests that began before the first good response.
+    first: AtomicU64,
+    has_responded: AtomicBool,
 }
 
 impl RequestCounter {
+    pub(crate) fn begin(&self) {
+        if !self.has_responded.load(Ordering::Relaxed) {
+            self.first.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Notes a response that is no server error.
+    pub(crate) fn responded(&self) {
+        if !self.has_responded.load(Ordering::Relaxed) {
+            self.has_responded.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// The requests without a verdict, as long as none has had a good response.
+    pub fn unanswered(&self) -> u64 {
+        match self.has_responded.load(Ordering::Relaxed) {
+            true => 0,
+            false => self.first.load(Ordering::Relaxed).saturating_sub(self.outcomes().failed),
+        }
+    }
+
     pub(crate) fn count(&self, has_failed: bool) {
         self.total.fetch_add(1, Ordering::Relaxed);
         if has_failed {
@@ -83,6 +107,7 @@ pub(super) enum Side {
 pub(super) struct Turns {
     counter: Arc<RequestCounter>,
     open: Mutex<Option<OpenRequest>>,
+    has_begun: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -93,11 +118,13 @@ struct OpenRequest {
     written: usize,
     /// Whether the client has left early, or the response may have passed unseen.
     may_go_unanswered: bool,
+    /// Later requests may be part of a body, and other protocols have commands such as `GET`.
+    is_surely_http: bool,
 }
 
 impl Turns {
     pub(super) fn new(counter: Arc<RequestCounter>) -> Self {
-        Self { counter, open: Mutex::default() }
+        Self { counter, open: Mutex::default(), has_begun: AtomicBool::new(false) }
     }
 
     pub(super) fn wrote(&self, side: Side, bytes: &[u8]) {
@@ -105,7 +132,18 @@ impl Turns {
         match (side, &mut *open) {
             (Side::Client, None) if METHODS.iter().any(|it| bytes.starts_with(it.as_bytes())) => {
                 let (began, status) = (Instant::now(), [0; STATUS_BYTES]);
-                *open = Some(OpenRequest { began, status, written: 0, may_go_unanswered: false });
+                let is_surely_http =
+                    !self.has_begun.swap(true, Ordering::Relaxed) && names_http(bytes);
+                if is_surely_http {
+                    self.counter.begin();
+                }
+                *open = Some(OpenRequest {
+                    began,
+                    status,
+                    written: 0,
+                    may_go_unanswered: false,
+                    is_surely_http,
+                });
             }
             (Side::Server, Some(request)) => {
                 let count = bytes.len().min(STATUS_BYTES - request.written);
@@ -113,6 +151,9 @@ impl Turns {
                 request.written += count;
                 let status = &request.status[..request.written];
                 if status.iter().zip(b"HTTP/1.").any(|(found, expected)| found != expected) {
+                    if request.is_surely_http {
+                        self.counter.count(true);
+                    }
                     *open = None;
                     return;
                 }
@@ -120,8 +161,13 @@ impl Turns {
                     // The final response follows, unless it was in the same write.
                     b"100" | b"102" | b"103" => {
                         (request.written, request.may_go_unanswered) = (0, true);
+                        request.is_surely_http = false;
+                        self.counter.responded();
                     }
                     [first, _, _] => {
+                        if *first < b'5' {
+                            self.counter.responded();
+                        }
                         self.counter.count(*first >= b'5');
                         *open = None;
                     }
@@ -145,6 +191,11 @@ impl Turns {
     }
 }
 
+fn names_http(request: &[u8]) -> bool {
+    let line = request.split(|byte| b"\r\n".contains(byte)).next().unwrap_or_default();
+    line.ends_with(b" HTTP/1.1") || line.ends_with(b" HTTP/1.0")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -166,6 +217,8 @@ mod tests {
             (">GET / |>|<HTTP/1.0 500", (1, 1)),
             (">GET key|<$-1|<", (0, 0)),
             (">hello|.|<", (0, 0)),
+            (">GET / HTTP/1.1\r\n|<oops|<", (1, 1)),
+            (">GET / HTTP/1.1\r\n|<HTTP/1.1 200|>GET / HTTP/1.1\r\n|<of its body", (0, 1)),
         ] {
             let (counter, (mut client, mut server)) = (Arc::default(), Pipe::pair());
             client.count_requests(Arc::clone(&counter));
@@ -181,6 +234,22 @@ mod tests {
             assert_eq!((failed, total), expected, "{steps}");
             assert_eq!(counter.latest().last(63), counter.outcomes(), "{steps}");
         }
+    }
+
+    #[test]
+    fn requests_are_unanswered_until_the_first_good_response() {
+        let counter = Arc::<RequestCounter>::default();
+        let open = ["GET / HTTP/1.1\r\n", "PUT / HTTP/1.0\r\n", "GET key\r\n"].map(|request| {
+            let turns = Turns::new(counter.clone());
+            turns.wrote(Side::Client, request.as_bytes());
+            turns
+        });
+        assert_eq!(counter.unanswered(), 2);
+        open[0].wrote(Side::Server, b"HTTP/1.1 500");
+        assert_eq!(counter.unanswered(), 1);
+        open[1].wrote(Side::Server, b"HTTP/1.1 404");
+        counter.begin();
+        assert_eq!(counter.unanswered(), 0);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
-use skep_api::{Durations, LatestRequests, RequestOutcomes};
+use skep_api::{Durations, RequestOutcomes};
 use skep_executor::{Executor, JobHandle, PANICKED, contain_async};
 use tokio::sync::{Semaphore, oneshot};
 use tokio_util::task::TaskTracker;
@@ -139,8 +139,8 @@ impl Running for Handler {
         self.outcomes.outcomes()
     }
 
-    fn latest_requests(&self) -> Option<LatestRequests> {
-        Some(self.outcomes.latest())
+    fn request_counter(&self) -> Option<&crate::RequestCounter> {
+        Some(&self.outcomes)
     }
 
     fn load(&self) -> RequestCounts {

@@ -16,7 +16,8 @@ pub(super) struct OpenRequest<'a> {
 
 impl<'a> OpenRequest<'a> {
     pub(super) fn new(counter: &'a RequestCounter, name: &RequestName, began: Instant) -> Self {
-        Self { outcomes: name.is_traffic.then_some(counter), began, status: None }
+        let outcomes = name.is_traffic.then_some(counter).inspect(|it| it.begin());
+        Self { outcomes, began, status: None }
     }
 
     pub(super) fn responded(mut self, status: StatusCode) {
@@ -27,6 +28,9 @@ impl<'a> OpenRequest<'a> {
 impl Drop for OpenRequest<'_> {
     fn drop(&mut self) {
         let Some(outcomes) = self.outcomes else { return };
+        if self.status.is_some_and(|it| !it.is_server_error()) {
+            outcomes.responded();
+        }
         let is_late = || self.began.elapsed() >= WAIT_MAX;
         outcomes.count(self.status.map_or_else(is_late, |it| it.is_server_error()));
     }

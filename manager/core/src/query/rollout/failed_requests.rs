@@ -8,12 +8,14 @@
 //! | a suspect no longer does, because the previous version has reported the same | it is cleared |
 //! | it still does after [`REPORT_DELAY_MAX`] | it has failed |
 //! | without stages, its last requests have all succeeded, as after a warm-up | it is cleared, even if it had failed |
+//! | a new task has requests, and has answered none | it is a suspect, and after [`UNANSWERED_MAX`] those requests have failed |
+//! | a new task has had hardly any, because clients keep their connections to its predecessor | it is a suspect until the update's `monitor` has passed after that task's end |
 //! | under `--compat=swarm`, the update has no stages | nothing |
 //!
 //! The counts are in the leader's memory, and nodes repeat them to a new leader. The findings are in
 //! the [`Rollout`] record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_api::levels::FAILED_REQUESTS_LEVEL;
@@ -28,6 +30,8 @@ use crate::state::{Change, Finding, RequestFindings, Rollout, ServiceTriggers, V
 
 /// How long a failed request may take to be counted, reported and judged.
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(2);
+/// How long a new task may take for its first response: the usual timeout of a proxy.
+const UNANSWERED_MAX: Duration = Duration::from_secs(60);
 /// Fewer failures than this are stray ones.
 const FAILED_MIN: u64 = 5;
 /// From this many requests during the roll-out, the previous version's earlier ones are disregarded.
@@ -51,6 +55,7 @@ struct Report {
     /// Those since the roll-out began.
     recent: RequestOutcomes,
     latest: LatestRequests,
+    unanswered: u64,
 }
 
 impl RequestTally {
@@ -62,12 +67,15 @@ impl RequestTally {
         node: Id<Node>,
         task: Id<Task>,
         (all, earlier): (RequestOutcomes, RequestOutcomes),
-        latest: LatestRequests,
+        (latest, unanswered): (LatestRequests, u64),
     ) {
         let Some(task) = view.task(task).filter(|task| task.node == Some(node)) else { return };
         let failed = all.failed.saturating_sub(earlier.failed);
         let recent = RequestOutcomes::new(failed, all.total.saturating_sub(earlier.total));
-        self.0.entry(task.service).or_default().insert(task.id, Report { all, recent, latest });
+        self.0
+            .entry(task.service)
+            .or_default()
+            .insert(task.id, Report { all, recent, latest, unanswered });
     }
 
     /// Whether there is nothing to judge until the store changes.
@@ -94,25 +102,52 @@ impl RequestTally {
         });
         let outdated = Outdated::new(view, service);
         let (mut new, mut previous) = (BTreeMap::<String, RequestOutcomes>::new(), Vec::new());
+        let mut pending = BTreeSet::new();
         for (task, report) in self.0.get(&service.id).into_iter().flatten() {
             let task = view.task(*task)?;
             if record.is_new(&outdated, task) && !record.accepts_failure_of(task.slot) {
                 let is_cleared = stage.is_none() && report.latest.has_recovered();
-                let failed = if is_cleared { 0 } else { report.all.failed };
+                let mut failed = if is_cleared { 0 } else { report.all.failed };
+                if task.status.started_at.is_some_and(|at| now.since(at) >= UNANSWERED_MAX) {
+                    failed += report.unanswered;
+                } else if report.unanswered > 0 && task.is_active() {
+                    pending.insert(task.slot.to_string());
+                }
                 *new.entry(task.slot.to_string()).or_default() +=
-                    RequestOutcomes::new(failed, report.all.total);
+                    RequestOutcomes::new(failed, report.all.total.max(failed));
             } else if rollout::is_previous(view, task) {
-                previous.push(*report);
+                previous.push((task, *report));
             }
         }
+        let left = previous.iter().filter(|(old, report)| {
+            let served = new.get(&old.slot.to_string()).map_or(0, |it| it.total);
+            report.all.total > 0 && served < FAILED_MIN && keeps_clients(view, service, old, now)
+        });
+        pending.extend(left.map(|(old, _)| old.slot.to_string()));
         let baseline = baseline(&previous).unwrap_or(record.requests.baseline);
         let mut next = record.clone();
-        let has_recovered = |slot: &String| new.get(slot).is_some_and(|it| it.failed == 0);
+        let has_recovered = |slot: &String| {
+            new.get(slot).is_some_and(|it| it.failed == 0) && !pending.contains(slot)
+        };
         next.requests.slots.retain(|slot, _| stage.is_some() || !has_recovered(slot));
-        next.requests.revise(new, Threshold { baseline, limit }, now);
+        next.requests.revise(new, &pending, Threshold { baseline, limit }, now);
         next.passed &= !next.requests.has_suspects();
         (next != *record).then(|| next.put(view, service))
     }
+}
+
+/// Whether the server `old` has outlived its successor's start, so that its clients are yet to try that.
+fn keeps_clients(view: &View, service: &Service, old: &Task, now: Time) -> bool {
+    let end = if old.status.state.is_terminal() { old.status.at } else { now };
+    let monitor = service.spec.update.clone().unwrap_or_default().monitor;
+    let mut next = view.tasks_in(old.service, old.slot).filter(|it| it.is_active());
+    let is_outlived =
+        |it: &Task| it.status.started_at.is_some_and(|at| end.since(at) >= REPORT_DELAY_MAX);
+    !old.is_wanted()
+        && old.node.is_some_and(|node| !view.is_lost(node))
+        && rollout::workload(view, old).is_none_or(|it| !it.kind.takes_requests())
+        && now.since(end) < monitor
+        && next.any(is_outlived)
 }
 
 /// The record of an update whose requests are judged.
@@ -138,16 +173,20 @@ fn judged_services(view: &View) -> impl Iterator<Item = &Service> {
 }
 
 /// How the previous version's requests end at present; `None` if it has had none.
-fn baseline(previous: &[Report]) -> Option<RequestOutcomes> {
-    let sum = |of: &dyn Fn(&Report) -> RequestOutcomes| {
+fn baseline(previous: &[(&Task, Report)]) -> Option<RequestOutcomes> {
+    let sum = |reports: &[(&Task, Report)], of: &dyn Fn(&Report) -> RequestOutcomes| {
         let mut sum = RequestOutcomes::default();
-        previous.iter().for_each(|report| sum += of(report));
+        reports.iter().for_each(|(_, report)| sum += of(report));
         sum
     };
-    let (all, recent) = (sum(&|it| it.all), sum(&|it| it.recent));
+    let (all, recent) = (sum(previous, &|it| it.all), sum(previous, &|it| it.recent));
     let usual = if recent.total >= RECENT_MIN { recent } else { all };
-    // The previous tasks may be replaced before an outage of their database shows in the totals.
-    let windows = LATEST_WINDOWS.map(|count| sum(&|it| it.latest.last(count)));
+    // The previous tasks may be replaced before an outage of their database shows in the totals, and
+    // only those that still run, or else the last one to stop, have seen it.
+    let rank = |task: &Task| (task.is_wanted(), (!task.is_wanted()).then_some(task.meta.version));
+    let last = previous.iter().map(|it| rank(it.0)).max();
+    let current = Vec::from_iter(previous.iter().copied().filter(|it| Some(rank(it.0)) == last));
+    let windows = LATEST_WINDOWS.map(|count| sum(&current, &|it| it.latest.last(count)));
     let worse = windows.into_iter().chain([recent]).filter(|it| it.failed > 1);
     let worst = worse.fold(usual, |worst, it| if share(it) > share(worst) { it } else { worst });
     (all.total > 0).then_some(worst)
@@ -178,10 +217,11 @@ impl RequestFindings {
         self.slots.values().any(|finding| finding.suspected_at.is_some())
     }
 
-    /// Judges the requests that the `new` version has had in each slot.
+    /// Judges the requests that the `new` version has had in each slot. The `pending` slots cannot pass yet.
     fn revise(
         &mut self,
         mut new: BTreeMap<String, RequestOutcomes>,
+        pending: &BTreeSet<String>,
         threshold: Threshold,
         now: Time,
     ) {
@@ -192,19 +232,28 @@ impl RequestFindings {
             // Its node may have yet to report to this leader.
             new.entry(slot.clone()).or_insert(finding.requests);
         }
+        for slot in pending {
+            new.entry(slot.clone()).or_default();
+        }
         let mut others = RequestOutcomes::default();
         new.values().filter(|it| !threshold.fails(**it)).for_each(|it| others += *it);
         for (slot, requests) in new {
             let fails = threshold.fails(requests)
                 || (threshold.fails(others) && threshold.is_exceeded(requests));
-            match self.slots.get(&slot).map(|finding| finding.suspected_at) {
-                None if fails && self.slots.len() < FINDINGS_MAX => {
+            // A pending slot has a finding without requests.
+            let requests = if fails { requests } else { RequestOutcomes::default() };
+            let is_suspect = fails || pending.contains(&slot);
+            match self.slots.get(&slot).map(|it| (it.suspected_at, it.requests.total > 0)) {
+                None if is_suspect && self.slots.len() < FINDINGS_MAX => {
                     self.slots.insert(slot, Finding { requests, suspected_at: Some(now) });
                 }
-                Some(Some(_)) if !fails => {
+                Some((Some(_), _)) if !is_suspect => {
                     self.slots.remove(&slot);
                 }
-                Some(Some(since)) if now.since(since) >= REPORT_DELAY_MAX => {
+                Some((Some(_), has_failed)) if has_failed != fails => {
+                    self.slots.insert(slot, Finding { requests, suspected_at: Some(now) });
+                }
+                Some((Some(since), _)) if fails && now.since(since) >= REPORT_DELAY_MAX => {
                     self.slots.insert(slot, Finding { requests, suspected_at: None });
                 }
                 _ => {}

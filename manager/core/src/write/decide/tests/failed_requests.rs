@@ -15,6 +15,8 @@ const CANARY: &str = r#"{"count":1,"watch":"10s"}"#;
 struct Staged {
     swarm: Cluster,
     tally: RequestTally,
+    /// What the next reports say.
+    unanswered: u64,
 }
 
 impl Staged {
@@ -31,7 +33,7 @@ impl Staged {
         web.workload =
             Some(Workload { kind: WorkloadKind::Http, platform: String::new(), needs: Vec::new() });
         swarm.apply(vec![Change::Update(Object::Service(web))]);
-        Self { swarm, tally: RequestTally::default() }
+        Self { swarm, tally: RequestTally::default(), unanswered: 0 }
     }
 
     /// Reports the failed and total requests of a task during the roll-out, and before it.
@@ -43,7 +45,8 @@ impl Staged {
         let task = self.swarm.find(task);
         let [mut all, earlier] = counts.map(|it| RequestOutcomes::new(it.0, it.1));
         all += earlier;
-        self.tally.report(&self.swarm.view(), task.node.unwrap(), task.id, (all, earlier), latest);
+        let (view, latest) = (self.swarm.view(), (latest, self.unanswered));
+        self.tally.report(&view, task.node.unwrap(), task.id, (all, earlier), latest);
         self.after(0);
     }
 
@@ -80,6 +83,58 @@ fn a_canary_fails_on_the_errors_that_the_previous_version_does_not_have() {
         staged.report("web.2", previous, earlier);
         assert_eq!(staged.after(3).state, expected, "{new:?} {previous:?} {earlier:?}");
     }
+}
+
+#[test]
+fn a_version_that_answers_nothing_holds_its_update_and_then_fails() {
+    for answers in [true, false] {
+        let mut update = Staged::with(11, "update.parallelism=0 update.monitor=5s");
+        update.unanswered = 20;
+        update.report("web.1", (0, 0), (0, 0));
+        assert_eq!(update.after(30).state, "updating");
+        if answers {
+            update.unanswered = 0;
+            update.report("web.1", (0, 20), (0, 0));
+            assert_eq!(update.after(1).state, "completed");
+        } else {
+            update.after(30);
+            assert_eq!(update.after(3).state, "paused");
+        }
+    }
+}
+
+#[test]
+fn an_outage_that_only_the_last_previous_task_has_seen_fails_nothing() {
+    let latest =
+        |failed: u32| (0..63).fold(LatestRequests::default(), |it, at| it.with(at >= 63 - failed));
+    let mut staged = Staged::new(7, r#"{"count":3,"watch":"10s"}"#);
+    for stopped in ["web.1/a", "web.2/a", "web.3/a"] {
+        staged.report_with(stopped, [(0, 10), (0, 900)], latest(0));
+    }
+    staged.report_with("web.4", [(20, 30), (0, 900)], latest(20));
+    staged.report("web.1", (87, 91), (0, 0));
+    assert_eq!(staged.after(3).state, "watching");
+}
+
+#[test]
+fn a_server_is_watched_once_the_clients_of_its_predecessor_have_come() {
+    let mut swarm = cluster("node n1");
+    swarm.apply(vec![Change::Level(11)]);
+    swarm
+        .run("svc web update.order=start-first update.monitor=5s\nrun\nupdate web env=A=1\ndecide");
+    swarm.run("state web.1 running\ndecide");
+    let (old, mut tally) = (swarm.find("web.1/a"), RequestTally::default());
+    let counts = (RequestOutcomes::new(0, 50), RequestOutcomes::default());
+    tally.report(&swarm.view(), old.node.unwrap(), old.id, counts, Default::default());
+    let mut is_complete_after = |script: &str| {
+        swarm.run(script);
+        swarm.apply(tally.judge(&swarm.view(), swarm.now));
+        swarm.run("decide");
+        swarm.view().service_named("web").unwrap().update_state()
+            == Some(skep_api::UpdateState::Completed)
+    };
+    let steps = ["wait 3", "wait 7", "state web.1/a shutdown\nwait 4", "wait 2"];
+    assert_eq!(steps.map(&mut is_complete_after), [false, false, false, true]);
 }
 
 #[test]
