@@ -559,7 +559,9 @@ fn fall_back(
 
 /// Whether a task is worth keeping until the one that replaces it runs.
 fn may_serve(view: &View, task: &Task) -> bool {
-    task.desired == TaskState::Running && may_run(view, task)
+    // A node that owns its slot may start a task that the leader still holds.
+    (task.desired == TaskState::Running || task.status.state == TaskState::Running)
+        && may_run(view, task)
 }
 
 pub(super) fn with_status(service: &Service, status: UpdateStatus) -> Change {
