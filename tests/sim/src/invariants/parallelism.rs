@@ -8,7 +8,9 @@ use crate::group::Applied;
 pub(super) fn check(applied: &Applied) -> Checked {
     let view = &applied.after;
     for (before, after) in applied.tasks() {
-        let made = |task: &&Task| before.is_none() && task.origin == Origin::Update;
+        // A standing task only waits for its schedule.
+        let made =
+            |task: &&Task| before.is_none() && task.origin == Origin::Update && !task.is_standing();
         let Some(task) = after.filter(made) else { continue };
         let Some(service) = view.service(task.service) else { continue };
         // Nodes that missed the update of a global service catch up as they return.

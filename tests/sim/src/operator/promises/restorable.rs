@@ -16,7 +16,14 @@ use crate::operator::{Model, stack};
 pub(super) fn offers(model: &Model, view: &View) -> Checked {
     if let Some((Intent::Restore(file), error)) = &model.refused {
         let secret = model.releases[file.release].release.secret;
-        if secret.is_none_or(|name| app::newest_serial(view, name).is_some()) {
+        // The operator may have removed the only value that no rotation has replaced.
+        let is_usable = |name| {
+            app::newest_serial(view, name).is_some()
+                && !error
+                    .message
+                    .ends_with(&format!("{name} has only values that a rotation has replaced"))
+        };
+        if secret.is_none_or(is_usable) {
             return Err(format!("a rollback to {file:?} is refused: {}", error.message));
         }
     }
@@ -57,7 +64,10 @@ pub(super) fn rollback(model: &Model, applied: &Applied) -> Checked {
 fn scaling(model: &Model, applied: &Applied) -> Checked {
     let views = [&applied.before, &applied.after];
     let [Some(old), Some(new)] = views.map(app::web) else { return Ok(()) };
+    // A restore may change the mode and remove another service.
+    let [before_count, after_count] = views.map(|view| view.services().count());
     let is_scaling = model.written.is_some()
+        && before_count == after_count
         && old.spec.mode != new.spec.mode
         && *new.spec == ServiceSpec { mode: new.spec.mode, ..ServiceSpec::clone(&old.spec) };
     let newest = |view: &View| stack::history(view).entries().next().map(|it| it.id.clone());
