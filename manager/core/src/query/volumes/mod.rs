@@ -120,6 +120,12 @@ impl View {
             && self.volume(name, node).is_none()
     }
 
+    /// Whether that earlier copy has no data that the current one lacks, or an operator has given it up.
+    pub fn is_superseded(&self, name: &str, node: Id<Node>) -> bool {
+        let is_missed = |it: &Volume| it.copy_on(node).is_some_and(EarlierCopy::is_missed);
+        self.is_earlier_copy(name, node) && !self.volumes_named(name).iter().any(|it| is_missed(it))
+    }
+
     /// The node whose copy must exist before a prune may take the earlier one on `node`.
     pub fn current_copy_of(&self, name: &str, node: Id<Node>) -> Option<Id<Node>> {
         self.earlier_copy(name, node).filter(|it| !it.0.is_removed).map(|it| it.0.node)
@@ -291,8 +297,7 @@ impl<'a> Mounts<'a> {
     pub(crate) fn expects(&self, name: &str, node: Id<Node>) -> bool {
         let view = self.view;
         let known = view.reported_volume(name, node).or_else(|| view.missing_volume(name, node));
-        let known =
-            known.filter(|_| self.slot.node().is_some() || !view.is_earlier_copy(name, node));
+        let known = known.filter(|_| self.slot.node().is_some() || !view.is_superseded(name, node));
         known.is_some_and(|it| self.may_open(it.stack.as_deref(), it.tenant.as_deref()))
             || view.volume(name, node).is_some_and(|it| self.may_use(&it))
     }

@@ -97,8 +97,10 @@ fn is_equivalent(before: &AssignmentItem, item: &AssignmentItem) -> bool {
 /// The assignment of a task, unless its spec is gone.
 fn assignment(view: &View, task: &Task) -> Option<Assignment> {
     let spec = view.spec_of(task)?;
-    // Without its service, a task's tenant is unknown, and the task would start unconfined.
-    let is_orphan = !task.meta.stack.is_empty() && view.service(task.service).is_none();
+    // Without its service, a task's tenant and recorded volumes are unknown. It would start
+    // unconfined, or create a missing volume.
+    let is_orphan = view.service(task.service).is_none()
+        && (!task.meta.stack.is_empty() || crate::query::mounts::has_volumes(spec));
     Some(Assignment {
         task: task.id,
         service: task.service,

@@ -159,6 +159,7 @@ impl Volume {
         match self.earlier.iter_mut().find(|it| it.node == copy.node) {
             None => self.earlier.push(copy),
             Some(known) if known.is_missed() && copy.is_missed() => known.slots.extend(copy.slots),
+            Some(known) if known.is_removed && copy.is_missed() => *known = copy,
             Some(_) => {}
         }
     }

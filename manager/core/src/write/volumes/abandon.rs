@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_api::{Error, Id, Node, Result, excerpt};
 
 use super::edit::Edit;
+use super::home::suspect;
 use super::inventory::Pages;
 use super::warning::waits_for_volume;
 use crate::query::mounts::Mounts;
@@ -50,6 +51,11 @@ pub fn admit_abandon(view: &View, name: &str, node: Option<&str>) -> Result<(Vec
         Wait::Missing => {
             edit.forget(name, node);
             pages.forget(name);
+            // A task that has waited there now creates the volume, and its node may never report that.
+            let waiting = view.tasks_on(node).filter(|task| task.is_active());
+            for mounts in waiting.filter_map(|task| Mounts::of(view, task)) {
+                suspect(&mut edit, (name, &mounts.key()), node);
+            }
             let tasks = match view.is_earlier_copy(name, node) {
                 true => "keep the current copy",
                 false => "start on an empty one",

@@ -54,6 +54,7 @@ impl<'a> Edit<'a> {
     pub(super) fn put_binding(&mut self, mut volume: Volume) {
         let (view, now, node) = (self.view, self.view.time().as_nanos(), volume.node);
         volume.bound_ns = Some(now);
+        volume.released.clear();
         for (key, since) in &mut volume.slots {
             let runs = slot_of(view, key).is_some_and(|(service, slot)| {
                 let mut tasks = view.tasks_in(service.id, slot);
@@ -167,7 +168,10 @@ pub(super) fn carry_missed(view: &View, key: &str, from: &mut Volume, to: &mut V
 pub(super) fn is_void(view: &View, volume: &Volume) -> bool {
     let is_unowned = volume.tenant.as_ref().is_some_and(|id| view.tenants().all(|it| it.id != *id));
     let mut copies = volume.earlier.iter().filter(|it| !it.is_removed);
-    let is_empty = volume.is_removed && !copies.any(|it| view.holds_volume(&volume.name, it.node));
+    let may_exist = |node| {
+        view.holds_volume(&volume.name, node) || view.missing_volume(&volume.name, node).is_some()
+    };
+    let is_empty = volume.is_removed && !copies.any(|it| may_exist(it.node));
     (is_unowned || is_empty)
         && volume.slots.keys().all(|it| slot_state(view, it) == SlotState::Gone)
 }

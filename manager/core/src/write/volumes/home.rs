@@ -20,7 +20,7 @@ use super::edit::{Edit, carry_missed, is_void};
 use crate::query::mounts::{Mounts, has_volumes};
 use crate::query::stop::may_write;
 use crate::query::volumes::{SlotState, has_sibling, is_running, last_run, ran_at, slot_state};
-use crate::state::{Change, CopyCause, StoreSurvey, View, Volume};
+use crate::state::{Change, CopyCause, EarlierCopy, StoreSurvey, View, Volume};
 
 /// The slots of removed services that a record keeps. Each `skep run` with a volume leaves one.
 /// Without its entry, a slot still finds the volume by name.
@@ -81,7 +81,10 @@ fn record_run(edit: &mut Edit<'_>, copies: &mut Copies<'_>, task: &Task) -> Opti
             follow(edit, &mounts, (&name, node), at.max(known_ns + 1));
         }
         if is_due && used.iter().all(|it| it.is_removed) {
-            for other in [unseen_runs(view, task, &name), copies.abandoned(&mounts, &name)].concat()
+            let abandoned = copies.abandoned(&mounts, &name);
+            for other in
+                [unseen_runs(view, task, &name), late_runs(view, task, &name, known_ns), abandoned]
+                    .concat()
             {
                 suspect(edit, (&name, &key), other);
             }
@@ -107,6 +110,13 @@ pub(crate) fn unseen_runs(view: &View, task: &Task, name: &str) -> Vec<Id<Node>>
             .filter(|node| view.holds_volume(name, *node) || may_write(it) || view.is_lost(*node))
     });
     nodes.filter(|node| view.volume(name, *node).is_none()).collect()
+}
+
+/// The same for the tasks whose runs since `known_ns` were reported together with that of `task`.
+fn late_runs(view: &View, task: &Task, name: &str, known_ns: u64) -> Vec<Id<Node>> {
+    let tasks = view.tasks_in(task.service, task.slot);
+    let late = tasks.filter(|it| ran_at(it).is_some_and(|at| at.as_nanos() > known_ns));
+    late.filter_map(|it| it.node).filter(|node| view.volume(name, *node).is_none()).collect()
 }
 
 /// Makes the copy of `name` on `node` the one that a slot uses.
@@ -154,11 +164,15 @@ fn adopt_restored(edit: &mut Edit<'_>, task: &Task) -> Option<()> {
     let view = edit.view;
     let mounts = Mounts::of(view, task).filter(|_| view.can_store_kind::<Volume>())?;
     let (key, volumes) = (mounts.key(), mounts.volumes());
+    let is_new = mounts.records().is_empty();
     let is_restored = |it: &Volume| {
+        // The restore of a removed service cannot tell which of its slots the backup came from.
+        let has_replaced = it.earlier.first().is_some_and(|it| it.cause == CopyCause::Replaced);
+        let idle = if is_new && has_replaced { SlotState::Leftover } else { SlotState::Gone };
         it.bound_ns.is_some()
             && !it.is_removed
             && mounts.may_use(it)
-            && it.slots.keys().all(|key| it.binds(key) && slot_state(view, key) == SlotState::Gone)
+            && it.slots.keys().all(|key| it.binds(key) && slot_state(view, key) <= idle)
     };
     for name in mounts.portable_names() {
         if volumes.iter().all(|it| it.name != name)
@@ -177,7 +191,7 @@ pub(crate) fn before_placing(view: &View, placed: &[Change]) -> Vec<Change> {
     for change in placed.iter().take_while(|_| view.all::<Volume>().next().is_some()) {
         let Change::TaskAssign { task, node: Some(node), .. } = change else { continue };
         let Some(mounts) = view.task(*task).and_then(|it| Mounts::of(view, it)) else { continue };
-        for volume in mounts.volumes().iter().filter(|_| mounts.is_portable()) {
+        for volume in mounts.records().iter().filter(|_| mounts.is_portable()) {
             if view.volume(&volume.name, *node).is_none() {
                 suspect(&mut edit, (&volume.name, &mounts.key()), *node);
             }
@@ -188,9 +202,12 @@ pub(crate) fn before_placing(view: &View, placed: &[Change]) -> Vec<Change> {
 
 /// Notes that the copy on `node` may have data that the slot's volume lacks, unless more is known.
 pub(super) fn suspect(edit: &mut Edit<'_>, (name, key): (&str, &str), node: Id<Node>) {
+    // A task creates a new volume in place of a superseded one that is missing.
+    let is_gone = edit.view.is_superseded(name, node) && !edit.view.holds_volume(name, node);
+    let is_void = |it: &EarlierCopy| is_gone || it.is_removed || it.cause == CopyCause::Blank;
     let used = edit.named(name).iter_mut().filter(|it| it.slots.contains_key(key));
     for volume in used.filter(|it| it.node != node) {
-        if volume.copy_on(node).is_none_or(|it| it.is_removed || it.cause == CopyCause::Blank) {
+        if volume.copy_on(node).is_none_or(is_void) {
             volume.note(node, CopyCause::Unknown).slots.insert(key.to_owned());
         }
     }

@@ -193,7 +193,18 @@ impl Site {
                 (from, volume, to)
             }
             ["skep", "volume", "abandon", "--node", host, volume] => {
-                self.disks.settled.remove(&(view.find_node(host)?.id, volume.to_owned()));
+                let node = view.find_node(host)?.id;
+                self.disks.settled.remove(&(node, volume.to_owned()));
+                // The operator declines the earlier copies of a missing volume, so a prune may take them.
+                for copy in view.copy_statuses(None).into_iter().filter(|it| it.current == node) {
+                    let is_declined =
+                        copy.volume == volume && view.is_superseded(volume, copy.node);
+                    let place = (copy.node, copy.volume);
+                    if let Some(copy) = self.disks.copies.get(&place).filter(|_| is_declined) {
+                        let lost = &copy.writes & &self.stacks[stack].excused;
+                        self.stacks[stack].give_up(&lost);
+                    }
+                }
                 return admit_abandon(view, volume, Some(host)).map(|it| it.0);
             }
             _ => return Ok(Vec::new()),

@@ -86,6 +86,8 @@ impl Site {
                 Some((*stack, (*node, name.clone()), !self.disks.abandoned.contains(&task)))
             }));
         }
+        let view = self.world.group.view();
+        self.disks.settled.retain(|(node, name)| !view.is_superseded(name, *node));
         for (stack, place, is_owed) in running {
             let host = Worker::name(place.0);
             if self.disks.settled.contains(&place) && !self.disks.copies.contains_key(&place) {

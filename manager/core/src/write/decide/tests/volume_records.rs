@@ -417,6 +417,19 @@ fn a_task_stays_on_its_restored_volume() {
 }
 
 #[test]
+fn a_removed_service_returns_to_its_restored_volume_whichever_copies_remain() {
+    for pruned in ["holds n1; holds n2", "holds n2; holds n1", "holds n2", "holds n1", "run"] {
+        let mut swarm = swarm("");
+        play(&mut swarm, "node n2 pause; update db replicas=2; holds n1 data; node n2 active");
+        play(&mut swarm, "update db replicas=1; move --from n3 data n2; copy; holds n3");
+        play(&mut swarm, &format!("rm db; {pruned}; holds n3 data"));
+        swarm.apply(admit_restore(&swarm.view(), "data", id(&swarm, "n3"), &[].into()).unwrap());
+        play(&mut swarm, "svc db volume=data");
+        assert_eq!(place(&swarm, "db.1"), "n3", "{pruned}");
+    }
+}
+
+#[test]
 fn a_restored_leftover_takes_no_task_from_a_separate_volume() {
     let mut swarm = swarm("");
     play(&mut swarm, "node n2 pause; update db replicas=2; holds n1 data; node n1 pause");
