@@ -48,11 +48,12 @@ impl Reader {
     /// Waits until the clients that are attached now have their output, or fails once one's stream
     /// breaks. Docker's client ignores a broken stream after it has got the exit code.
     pub(super) fn delivered(service: Id<Service>) -> impl Future<Output = Result<(), Failure>> {
-        let ends = Self::all(service).into_iter().map(async |mut reader| {
+        // An async closure here crashes the incremental builds of Rust 1.95.
+        async fn end(mut reader: ReaderState) -> Result<(), Failure> {
             let broken = reader.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
             broken.map_or(Ok(()), |it| Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, it)))
-        });
-        let ends = future::try_join_all(ends);
+        }
+        let ends = future::try_join_all(Vec::from_iter(Self::all(service).into_iter().map(end)));
         async { ends.await.map(drop) }
     }
 
