@@ -252,6 +252,7 @@ fn is_text(path: &Path, name: &str) -> bool {
     match path.extension().and_then(|extension| extension.to_str()) {
         _ if skep_api::site_rules::is_rule_file(name) => true,
         _ if names::is_env_file(name) => is_near,
+        _ if name.contains("Caddyfile") || name.contains(".conf.") => is_near,
         Some("py") => true,
         Some("md") => path.as_os_str().eq_ignore_ascii_case("README.md"),
         Some(extension) => {
