@@ -64,10 +64,14 @@ pub(super) fn rollback(model: &Model, applied: &Applied) -> Checked {
 fn scaling(model: &Model, applied: &Applied) -> Checked {
     let views = [&applied.before, &applied.after];
     let [Some(old), Some(new)] = views.map(app::web) else { return Ok(()) };
-    // A restore may change the mode and remove another service.
-    let [before_count, after_count] = views.map(|view| view.services().count());
+    // A restore may change the mode together with another service.
+    let others = views.map(|view| {
+        Vec::from_iter(
+            view.services().filter(|it| it.id != new.id).map(|it| (it.id, it.spec_version)),
+        )
+    });
     let is_scaling = model.written.is_some()
-        && before_count == after_count
+        && others[0] == others[1]
         && old.spec.mode != new.spec.mode
         && *new.spec == ServiceSpec { mode: new.spec.mode, ..ServiceSpec::clone(&old.spec) };
     let newest = |view: &View| stack::history(view).entries().next().map(|it| it.id.clone());

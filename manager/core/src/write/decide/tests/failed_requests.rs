@@ -88,7 +88,7 @@ fn a_canary_fails_on_the_errors_that_the_previous_version_does_not_have() {
 #[test]
 fn a_version_that_answers_nothing_holds_its_update_and_then_fails() {
     for answers in [true, false] {
-        let mut update = Staged::with(11, "update.parallelism=0 update.monitor=5s");
+        let mut update = Staged::with(11, "update.parallelism=0 update.monitor=5");
         update.unanswered = 20;
         update.report("web.1", (0, 0), (0, 0));
         assert_eq!(update.after(30).state, "updating");
@@ -120,8 +120,7 @@ fn an_outage_that_only_the_last_previous_task_has_seen_fails_nothing() {
 fn a_server_is_watched_once_the_clients_of_its_predecessor_have_come() {
     let mut swarm = cluster("node n1");
     swarm.apply(vec![Change::Level(11)]);
-    swarm
-        .run("svc web update.order=start-first update.monitor=5s\nrun\nupdate web env=A=1\ndecide");
+    swarm.run("svc web update.order=start-first update.monitor=5\nrun\nupdate web env=A=1\ndecide");
     swarm.run("state web.1 running\ndecide");
     let (old, mut tally) = (swarm.find("web.1/a"), RequestTally::default());
     let counts = (RequestOutcomes::new(0, 50), RequestOutcomes::default());

@@ -71,7 +71,13 @@ impl VolumeMove {
     /// Gives `volume` its returning slots, and the other volumes that they leave without a slot.
     fn take_back(&self, edit: &mut Edit<'_>, volume: &mut Volume) {
         let (view, name) = (edit.view, volume.name.clone());
-        let cause = if self.is_return { CopyCause::Blank } else { CopyCause::Replaced };
+        let checked = view.record_meta::<Self>(&self.key()).map(|it| it.version);
+        let cause = |other: &Volume| match view.record_meta::<Volume>(&other.key()) {
+            _ if !self.is_return => CopyCause::Replaced,
+            // A late report has led the slots to a copy that no node has found blank.
+            Some(record) if Some(record.version) > checked => CopyCause::Left,
+            _ => CopyCause::Blank,
+        };
         let was_earlier = view.volume(&name, self.from).is_none();
         let earlier = edit.named(&name).iter().flat_map(|it| &it.earlier);
         let missed = Vec::from_iter(earlier.filter(|it| it.is_missed()).map(|it| it.node));
@@ -94,6 +100,7 @@ impl VolumeMove {
                 (volume.stack, volume.tenant) = (other.stack.clone(), other.tenant.clone());
             }
             if other.slots.is_empty() {
+                let cause = cause(&other);
                 volume.absorb(other, cause, 0);
             } else {
                 other.earlier.retain(|it| it.node != self.from);
