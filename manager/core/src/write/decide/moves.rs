@@ -27,7 +27,7 @@ use crate::query::{binds, devices};
 use crate::state::{Change, Phase, View, Volume, VolumeMove};
 use crate::write::tenancy::tasks::evict;
 use crate::write::volumes;
-use crate::write::volumes::moves::group::{Occupant, User, planned};
+use crate::write::volumes::moves::group::{Mounted, Occupant, User, planned};
 use crate::write::volumes::moves::{can_check, is_supported, turns};
 
 /// A move that ends may call for another, which must hold its tasks before this pass places them.
@@ -79,7 +79,8 @@ impl Pass<'_> {
             for one in new {
                 self.step(|view, _, _| one.begin(view));
             }
-            self.advance_moves(|it| it.to.is_some(), |view, it, _| advance(view, it));
+            let mut mounted = Mounted::default();
+            self.advance_moves(|it| it.to.is_some(), |view, it, _| advance(view, it, &mut mounted));
             let mut waves = Waves::new(&self.draft.view());
             self.advance_moves(|it| it.to.is_none(), |view, it, now| waves.choose(view, it, now));
             if self.draft.moves() == before {
@@ -278,11 +279,16 @@ pub(crate) fn impasse(view: &View, moving: &VolumeMove) -> Option<String> {
 }
 
 /// The next step of a move that has a destination.
-fn advance(view: &View, moving: &VolumeMove) -> Vec<Change> {
+fn advance(view: &View, moving: &VolumeMove, mounted: &mut Mounted) -> Vec<Change> {
     let is_active = |node: &Node| node.spec.availability == Availability::Active;
     let is_unavailable = |node| view.is_lost(node) || !view.node(node).is_some_and(is_active);
-    let is_taken =
-        |node| moving.volumes.iter().any(|it| moving.occupant(view, it, node) == Occupant::Used);
+    let mut is_taken = |node| {
+        mounted.has(view, &moving.volumes, node)
+            || moving
+                .volumes
+                .iter()
+                .any(|it| moving.stored_occupant(view, it, node) == Occupant::Used)
+    };
     match (moving.phase, moving.to) {
         (Phase::Copied, Some(to)) => moving.switch(view, to),
         (Phase::Failed, _) => {

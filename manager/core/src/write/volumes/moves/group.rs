@@ -10,7 +10,7 @@
 //! | the same for a new migration, and for the update that waits for it | any node |
 //! | a waiting task has its volumes on two nodes | the node of those that it used last |
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::levels::VOLUME_RECORDS_LEVEL;
 use skep_api::{Availability, Compat, Id, Node, NodeCondition, Service, Slot, Task, standalone};
@@ -184,11 +184,24 @@ impl VolumeMove {
 
     /// What is in the way of one of its volumes on `node`.
     pub(crate) fn occupant(&self, view: &View, name: &str, node: Id<Node>) -> Occupant {
+        match is_mounted(view, &[name.to_owned()].into(), node) {
+            true => Occupant::Used,
+            false => self.stored_occupant(view, name, node),
+        }
+    }
+
+    /// Whether the occupant is [`Occupant::Unused`]. It searches the node's tasks only if there is one.
+    pub(super) fn meets_unused(&self, view: &View, name: &str, node: Id<Node>) -> bool {
+        self.stored_occupant(view, name, node) == Occupant::Unused
+            && self.occupant(view, name, node) == Occupant::Unused
+    }
+
+    /// The occupant, unless a task mounts that name.
+    pub(crate) fn stored_occupant(&self, view: &View, name: &str, node: Id<Node>) -> Occupant {
         let record = view.volume(name, node);
         let states = record.iter().flat_map(|it| it.slots.keys()).map(|it| slot_state(view, it));
         let is_in_the_way = record.is_some() || view.holds_volume(name, node);
         match (states.max(), view.earlier_copy(name, node)) {
-            _ if is_mounted(view, &[name.to_owned()].into(), node) => Occupant::Used,
             _ if !is_in_the_way => Occupant::Nothing,
             (_, Some((_, cause))) if cause != CopyCause::Left => Occupant::Nothing,
             _ if self.has_other_owner(view, name, node) => Occupant::Used,
@@ -312,9 +325,17 @@ pub(crate) fn is_mounted(view: &View, volumes: &BTreeSet<String>, node: Id<Node>
     writers(view, node, |name| volumes.contains(name)).any(|it| !it.is_disjoint(volumes))
 }
 
-/// The volumes to which a task may write on `node`.
-pub(super) fn mounted_on(view: &View, node: Id<Node>) -> BTreeSet<String> {
-    writers(view, node, |_| true).flatten().collect()
+/// The volumes to which tasks may write on each node, as long as no task changes. It spares each of a
+/// drain's moves a search of all tasks.
+#[derive(Default)]
+pub(crate) struct Mounted(BTreeMap<Id<Node>, BTreeSet<String>>);
+
+impl Mounted {
+    /// Like [`is_mounted`].
+    pub(crate) fn has(&mut self, view: &View, volumes: &BTreeSet<String>, node: Id<Node>) -> bool {
+        let all = || writers(view, node, |_| true).flatten().collect();
+        !volumes.is_disjoint(self.0.entry(node).or_insert_with(all))
+    }
 }
 
 /// The volumes of each task on `node` that may write, and may mount one that `is_meant`.

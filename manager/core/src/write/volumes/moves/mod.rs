@@ -24,7 +24,7 @@ use skep_api::levels::{VOLUME_MOVES_LEVEL, VOLUME_RECORDS_LEVEL};
 use skep_api::{Id, Node};
 
 pub use self::admit::{MoveRequest, admit_cancel, admit_move, admit_restore, is_restored};
-use self::group::{Occupant, mounted_on};
+use self::group::Mounted;
 pub use self::turns::{LARGE_COPIES_MAX, SHARED_BYTES_MAX};
 use crate::query::binds;
 pub use crate::query::moves::awaits_transfer;
@@ -86,16 +86,13 @@ pub fn all(view: &View) -> Vec<VolumeMove> {
 
 /// The trials and transfers whose nodes are connected. For a transfer, the tasks have ended.
 pub fn due(view: &View) -> Vec<Transfer> {
-    let mut mounted = BTreeMap::new();
+    let mut mounted = Mounted::default();
     let due = active(view).filter_map(|it| {
         let to = it.to.filter(|_| it.phase != Phase::Copied)?;
         let (key, is_trial) = (it.key(), it.awaits_check);
         let version = view.record_meta::<VolumeMove>(&key)?.version;
         let checks = if is_trial || it.is_return { it.checks(view) } else { BTreeMap::new() };
-        let mut is_unused = |node| {
-            let names = mounted.entry(node).or_insert_with(|| mounted_on(view, node));
-            it.volumes.is_disjoint(names)
-        };
+        let mut is_unused = |node| !mounted.has(view, &it.volumes, node);
         let is_ready = |node| is_connected(view, node) && (is_trial || is_unused(node));
         let is_due = it.nodes().chain(checks.keys().copied()).all(is_ready);
         let (volumes, from) = (it.volumes.clone(), it.from);
@@ -184,9 +181,10 @@ impl VolumeMove {
             let users = self.users(view).into_iter().filter(|it| it.state > SlotState::Leftover);
             let settings = Vec::from_iter(users.map(|it| view.service_settings(it.service)));
             let binds = settings.iter().flat_map(|it| binds::sources(&it.mounts));
-            let blank = self.volumes.iter().filter(|name| {
-                self.phase == Phase::Draining && self.occupant(view, name, to) == Occupant::Unused
-            });
+            let blank = self
+                .volumes
+                .iter()
+                .filter(|name| self.phase == Phase::Draining && self.meets_unused(view, name, to));
             let (blank, binds) = (blank.cloned().collect(), binds.map(str::to_owned).collect());
             let needs_room = self.phase == Phase::Draining && can_check(view, self.from);
             let check = Check { blank, binds, needs_room };

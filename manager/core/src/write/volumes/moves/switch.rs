@@ -2,7 +2,6 @@
 
 use skep_api::{Id, Node};
 
-use super::group::Occupant;
 use crate::query::volumes::{SlotState, slot_state};
 use crate::state::{Change, CopyCause, EarlierCopy, Phase, View, Volume, VolumeMove};
 use crate::write::volumes::edit::{Edit, carry_missed};
@@ -15,7 +14,7 @@ impl VolumeMove {
         let mut edit = Edit::new(view);
         for name in self.volumes.iter().filter(|name| view.volume(name, to).is_none()) {
             let is_checked = self.awaits_check && self.phase == Phase::Draining;
-            let is_blank = (is_checked && self.occupant(view, name, to) == Occupant::Unused)
+            let is_blank = (is_checked && self.meets_unused(view, name, to))
                 || view.earlier_copy(name, to).is_some_and(|it| it.1 == CopyCause::Blank);
             if is_blank || !view.holds_volume(name, to) {
                 let current = view.earlier_copy(name, self.from).map_or(self.from, |it| it.0.node);
