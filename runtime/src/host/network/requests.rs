@@ -1,17 +1,18 @@
 //! Counts how a task's requests end, also those that it serves on its own sockets.
 //!
-//! A socket's traffic is not parsed. HTTP/1 takes turns, so it is enough to look at the first bytes
+//! Of a socket's traffic, only the head of the first response is parsed. HTTP/1 takes turns, so it is enough to look at the first bytes
 //! of each turn:
 //!
 //! | after a write of the client that begins with a method | the request |
 //! |---|---|
 //! | the server writes a status line | has failed if the status is 500 or above |
 //! | the server closes the connection | has failed |
+//! | ... or does so within the stated length of its first response, to a `GET` | has failed |
 //! | the client leaves | has failed if it waited for [`WAIT_MAX`] |
 //! | the server writes anything else | has failed if it is the connection's first and names HTTP/1; otherwise it is not counted |
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -21,6 +22,8 @@ use tokio::time::Instant;
 /// A client that gives up after this time has not got its response in time.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(2);
 const METHODS: [&str; 7] = ["GET ", "POST ", "PUT ", "PATCH ", "DELETE ", "HEAD ", "OPTIONS "];
+/// The length of a response with more headers is not checked.
+const HEADERS_MAX: usize = 64;
 /// A status line up to the end of its code.
 const STATUS_BYTES: usize = "HTTP/1.1 200".len();
 
@@ -108,6 +111,8 @@ pub(super) struct Turns {
     counter: Arc<RequestCounter>,
     open: Mutex<Option<OpenRequest>>,
     has_begun: AtomicBool,
+    /// The bytes that the first response has yet to send. A connection ends with a response that is cut.
+    owed: AtomicUsize,
 }
 
 #[derive(Debug)]
@@ -120,15 +125,20 @@ struct OpenRequest {
     may_go_unanswered: bool,
     /// Later requests may be part of a body, and other protocols have commands such as `GET`.
     is_surely_http: bool,
+    is_get: bool,
 }
 
 impl Turns {
     pub(super) fn new(counter: Arc<RequestCounter>) -> Self {
-        Self { counter, open: Mutex::default(), has_begun: AtomicBool::new(false) }
+        Self { counter, open: Mutex::default(), has_begun: false.into(), owed: 0.into() }
     }
 
     pub(super) fn wrote(&self, side: Side, bytes: &[u8]) {
         let mut open = self.open.lock();
+        let owed = self.owed.load(Ordering::Relaxed);
+        if side == Side::Server && owed > 0 {
+            self.owed.store(owed.saturating_sub(bytes.len()), Ordering::Relaxed);
+        }
         match (side, &mut *open) {
             (Side::Client, None) if METHODS.iter().any(|it| bytes.starts_with(it.as_bytes())) => {
                 let (began, status) = (Instant::now(), [0; STATUS_BYTES]);
@@ -143,6 +153,7 @@ impl Turns {
                     written: 0,
                     may_go_unanswered: false,
                     is_surely_http,
+                    is_get: bytes.starts_with(b"GET "),
                 });
             }
             (Side::Server, Some(request)) => {
@@ -168,6 +179,9 @@ impl Turns {
                         if *first < b'5' {
                             self.counter.responded();
                         }
+                        if request.is_surely_http && request.is_get && !request.may_go_unanswered {
+                            self.owed.store(rest_of_body(bytes).unwrap_or(0), Ordering::Relaxed);
+                        }
                         self.counter.count(*first >= b'5');
                         *open = None;
                     }
@@ -181,6 +195,9 @@ impl Turns {
     /// A side has stopped writing. After the client, the server may still respond or drop the request.
     pub(super) fn closed(&self, side: Side) {
         let mut open = self.open.lock();
+        if self.owed.swap(0, Ordering::Relaxed) > 0 && side == Side::Server {
+            self.counter.count_fault();
+        }
         let Some(request) = &mut *open else { return };
         let is_late = request.began.elapsed() >= WAIT_MAX;
         if side == Side::Client && !is_late {
@@ -189,6 +206,16 @@ impl Turns {
             self.counter.count(true);
         }
     }
+}
+
+/// How much of a successful response is missing, if `start` has its whole head and that states a length.
+fn rest_of_body(start: &[u8]) -> Option<usize> {
+    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+    let mut response = httparse::Response::new(&mut headers);
+    let httparse::Status::Complete(head) = response.parse(start).ok()? else { return None };
+    let length = response.headers.iter().find(|it| it.name.eq_ignore_ascii_case("content-length"));
+    let length: usize = str::from_utf8(length?.value).ok()?.parse().ok()?;
+    (response.code == Some(200)).then_some(length.saturating_sub(start.len() - head))
 }
 
 fn names_http(request: &[u8]) -> bool {
@@ -233,6 +260,28 @@ mod tests {
             let RequestOutcomes { failed, total, .. } = counter.outcomes();
             assert_eq!((failed, total), expected, "{steps}");
             assert_eq!(counter.latest().last(63), counter.outcomes(), "{steps}");
+        }
+    }
+
+    #[test]
+    fn a_response_that_the_server_cuts_short_has_failed() {
+        for (method, rest, closer, failed) in [
+            ("GET", "", Side::Server, 1),
+            ("GET", "cd", Side::Server, 0),
+            ("GET", "", Side::Client, 0),
+            ("HEAD", "", Side::Server, 0),
+        ] {
+            let turns = Turns::new(Arc::default());
+            turns.wrote(Side::Client, format!("{method} / HTTP/1.1\r\n\r\n").as_bytes());
+            turns.wrote(Side::Server, b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nab");
+            turns.wrote(Side::Server, rest.as_bytes());
+            turns.closed(closer);
+            turns.closed(Side::Server);
+            assert_eq!(
+                turns.counter.outcomes(),
+                RequestOutcomes::new(failed, 1),
+                "{method} {rest}"
+            );
         }
     }
 
