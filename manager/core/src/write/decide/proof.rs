@@ -117,6 +117,9 @@ pub(super) fn retrial(
 /// Why an update without stages has no task to observe, if it has none.
 pub(crate) fn obstacle(view: &View, service: &Service, now: Time) -> Option<String> {
     let wait = waits_for(view, service, now).filter(|_| !awaits_verdict(view, service))?;
+    if Rollout::of(view, service).is_some_and(|it| it.requests.has_suspects()) {
+        return None;
+    }
     let why = match view.replicas(service) {
         Some(0) => "the service is scaled to 0",
         _ if pin::all(view).any(|pin| pin.service == service.id) => {
