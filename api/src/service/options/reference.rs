@@ -127,9 +127,9 @@ mod tests {
 
     #[test]
     fn the_generated_files_match_the_table() {
-        expect_file!["../../../docs/reference/service-options.md"]
+        expect_file!["../../../../docs/reference/service-options.md"]
             .assert_eq(&ServiceOption::reference_page());
-        expect_file!["../../../docs/x-skep.schema.json"]
+        expect_file!["../../../../docs/x-skep.schema.json"]
             .assert_eq(&format!("{:#}\n", ServiceOption::json_schema()));
     }
 }
