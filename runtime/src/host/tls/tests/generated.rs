@@ -10,7 +10,6 @@ use super::originals::differences_from_openssl;
 /// The choices for each property of any certificate, in the words of `chains.txt`.
 const ANY: &[&[&str]] = &[
     &["expired", "future", "v1"],
-    &["trusted", "unsent", "trusted unsent"],
     &["key=P-384", "key=P-521", "key=ed25519", "key=rsa:2048", "key=rsa:1024"],
     &["md=sha1", "md=sha384", "md=sha512"],
     &[
@@ -22,6 +21,7 @@ const ANY: &[&[&str]] = &[
     &["authorityKeyIdentifier=none", "authorityKeyIdentifier=keyid,issuer:always"],
 ];
 const AUTHORITY: &[&[&str]] = &[
+    &["trusted", "unsent", "trusted unsent"],
     &[
         "basicConstraints=",
         "basicConstraints=CA:FALSE",
