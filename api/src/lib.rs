@@ -38,7 +38,7 @@ pub use base::timetable::{Timetable, zoned_time};
 pub use base::token_bucket::{RefillRate, TokenBucket};
 pub use base::units::{Bytes, NanoCpus, ParseUnitError};
 pub use call_options::{AnyCopy, Leaving, LossesFirst, MarkedEnd, MovingVolumes, Pruning};
-pub use codec::{Detail, FrozenLabels, ItemDecoder, Notice, Provisioner, Subject, TaskCause};
+pub use codec::{Detail, ItemDecoder, Subject};
 pub use image::allowed_host::AllowedHost;
 pub use image::app::{App, AppComponent, AppRoute, AppVariable, RouteHandler, StaticSite};
 pub use image::app_route::{RouteCaptures, RoutePattern};
@@ -56,6 +56,8 @@ pub use node::assignment::{
 };
 pub use node::backup::BackupPlan;
 pub use node::condition::{NodeCondition, NodeConditions, RaisedCondition};
+pub use node::description::NodeDescription;
+pub use node::engine::NodeEngine;
 pub use node::extension::{
     FileTemplates, GrantExtension, NodeExtension, PortAddress, StartConditions,
 };
@@ -118,7 +120,7 @@ pub use swarm::certificate::{
 };
 pub use swarm::object::{
     Availability, Cluster, ClusterSpec, Compat, Config, ConfigSpec, DefaultEgress, Endpoint,
-    Generic, Image, Ipam, JobStatus, Meta, Network, NetworkSpec, Node, NodeDescription, NodeRole,
+    Generic, Image, Ipam, JobStatus, Meta, Network, NetworkSpec, Node, NodeRole,
     NodeSpec, NodeState, NodeStatus, RaftSeat, Revision, Secret, SecretSpec, Service, SpecVersion,
     UpdateState, UpdateStatus, VirtualIp, Workload,
 };
@@ -132,7 +134,8 @@ pub use swarm::spec::{
 };
 pub use swarm::standalone;
 pub use swarm::swarm_settings::{SwarmSettings, Wasi03Policy};
-pub use swarm::task::{ExitInfo, Origin, Slot, Task, TaskAddress, TaskState, TaskStatus};
+pub use swarm::task::{ExitInfo, FrozenLabels, Origin, Slot, Task, TaskAddress, TaskState, TaskStatus};
+pub use swarm::task_error::{TaskCause, TaskError};
 pub use swarm::tenant::{Quota, Quotas, Tenant, TenantDefaults, TenantGrant, TenantPolicy};
 pub use swarm::trusted_proxies::TrustedProxies;
 pub use swarm::web_ui::WebUiSettings;

@@ -8,18 +8,6 @@
 //! | Grant and node extensions, routes, store tables, tombstones | JSON in a config item with a reserved ID | `items` |
 //! | The options of routes | A second list in the routes' JSON; the first has closed routes in their place | `routes` |
 //! | Route certificates | JSON in a secret item with a reserved ID | `items` |
-//! | A node's capabilities | An engine label; for released nodes, their level and platforms | `capabilities` |
-//! | The capabilities that an image needs | Suffixes of its platform | `capabilities` |
-//! | A node's conditions | An engine label | `conditions` |
-//! | When a node was last seen, and when its certificate expires | Engine labels | `node_dates` |
-//! | A node's engine and compiler | Engine labels | `engine` |
-//! | A node's serial ports | An engine label | `devices` |
-//! | A node's route ports and their error | Engine labels | `fields` |
-//! | The node labels that a task reads | A generic resource with the amount zero | `frozen_labels` |
-//! | A port's host address | The suffix `@ADDRESS` of its name | `fields` |
-//! | The store group as a store's home | A reserved node ID | `store_home` |
-//! | A restart delay without back-off | One more nanosecond | `fields` |
-//! | A provisioner's rights | The stack of a viewer's credential | `provisioner` |
 //! | The cause of an error or a status | Its text | `texts` |
 //!
 //! These forms are also stored, in the replicated state and in each worker's assignment cache, so
@@ -28,23 +16,11 @@
 //! **The list is closed.** New data is a [`Record`](crate::Record), and a new cause of an error is an
 //! [`ErrorCode`](crate::ErrorCode) without a text.
 
-mod capabilities;
-mod conditions;
 mod decoder;
-mod devices;
-mod engine;
-mod fields;
-mod frozen_labels;
 mod items;
-mod node_dates;
-mod provisioner;
-mod released;
 mod routes;
-mod store_home;
 mod texts;
 
 pub use self::decoder::ItemDecoder;
-pub use self::frozen_labels::FrozenLabels;
-pub use self::provisioner::Provisioner;
 pub(crate) use self::texts::DiskSymptom;
-pub use self::texts::{Detail, Notice, Subject, TaskCause};
+pub use self::texts::{Detail, Subject};

@@ -7,18 +7,13 @@
 mod detail;
 mod disk;
 mod error_code;
-mod notice;
 mod subject;
-mod task_cause;
 #[cfg(test)]
 mod tests;
-mod verdict;
 
 pub use self::detail::Detail;
 pub(crate) use self::disk::DiskSymptom;
-pub use self::notice::Notice;
 pub use self::subject::Subject;
-pub use self::task_cause::TaskCause;
 
 const WILDCARDS: [char; 2] = ['%', '*'];
 

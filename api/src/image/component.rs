@@ -96,9 +96,29 @@ impl Workload {
     /// The platform of components that use WASI 0.3.
     pub const PLATFORM_0_3: &str = "wasip3";
 
+    /// A workload that needs only this version of core WASI.
+    pub fn new(kind: WorkloadKind, wasi: &str) -> Self {
+        let (capabilities, needs) = Default::default();
+        Self { kind, wasi: wasi.to_owned(), capabilities, is_interpreted: false, needs }
+    }
+
     /// Whether the image uses WASI 0.3.
     pub fn uses_wasi_0_3(&self) -> bool {
-        self.platform.starts_with(Self::PLATFORM_0_3)
+        self.wasi == Self::PLATFORM_0_3
+    }
+
+    /// All the [capabilities](crate::capability) that a node needs to run the image. There are none
+    /// if its version of WASI is unknown.
+    pub fn requirements(&self) -> Vec<&str> {
+        if self.wasi.is_empty() {
+            return Vec::new();
+        }
+        let trigger = match self.kind {
+            WorkloadKind::Command => "trigger:command",
+            WorkloadKind::Http => "trigger:http",
+        };
+        let others = self.capabilities.iter().map(String::as_str);
+        [self.wasi.as_str(), trigger].into_iter().chain(others).collect()
     }
 }
 

@@ -119,7 +119,7 @@ impl Workload {
     /// calls, and ends with its last one.
     pub fn is_handler(&self) -> bool {
         // Only event triggers are listed there. The kind implies the others.
-        self.kind.takes_requests() || self.platform.contains(",trigger:")
+        self.kind.takes_requests() || self.capabilities.iter().any(|it| it.starts_with("trigger:"))
     }
 }
 

@@ -14,20 +14,18 @@ const PREFIX: &str = "bind:";
 impl NodeDescription {
     /// Declares all the directories that the node allows, after it has [advertised](Self::advertise).
     pub fn allow_binds(&mut self, directories: impl IntoIterator<Item = impl AsRef<Path>>) {
-        self.add_capability(capability::BINDS);
-        for directory in directories {
-            self.add_capability(&name(directory.as_ref()));
-        }
+        self.capabilities.insert(capability::BINDS.to_owned());
+        self.capabilities.extend(directories.into_iter().map(|it| name(it.as_ref())));
     }
 
     /// Whether the node has declared its directories, and `source` is in none of them. A template
     /// may expand to any path. On the node, a symbolic link can still lead into one.
     pub fn refuses_bind(&self, source: &str) -> bool {
-        let allowed = Vec::from_iter(self.capabilities().filter(|it| it.starts_with(PREFIX)));
-        let is_allowed = |path: &Path| allowed.contains(&name(path).as_str());
+        let allows_any = self.capabilities.iter().any(|it| it.starts_with(PREFIX));
+        let is_allowed = |path: &Path| self.has(&name(path));
         self.has(capability::BINDS)
-            && (allowed.is_empty()
-                || !(source.contains("{{") || Path::new(source).ancestors().any(is_allowed)))
+            && !(allows_any
+                && (source.contains("{{") || Path::new(source).ancestors().any(is_allowed)))
     }
 }
 

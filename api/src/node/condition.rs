@@ -94,7 +94,7 @@ impl fmt::Display for NodeCondition {
 impl Node {
     /// The conditions that the node reported, and a wrong clock that the leader noticed.
     pub fn conditions(&self) -> Vec<NodeCondition> {
-        let mut conditions = self.description.conditions();
+        let mut conditions = Vec::from_iter(self.description.conditions.iter().copied());
         if self.status.clock != Skew::default() && !conditions.contains(&NodeCondition::ClockWrong)
         {
             conditions.push(NodeCondition::ClockWrong);

@@ -5,6 +5,8 @@ pub(crate) mod backup;
 pub(crate) mod binds;
 pub mod capability;
 pub(crate) mod condition;
+pub(crate) mod description;
+pub(crate) mod engine;
 pub(crate) mod extension;
 pub(crate) mod grant;
 pub(crate) mod item;

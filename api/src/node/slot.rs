@@ -36,6 +36,20 @@ pub enum Verdict {
     RolledBack,
 }
 
+impl Verdict {
+    /// Every verdict.
+    pub const ALL: [Self; 3] = [Self::Unconfirmed, Self::Confirmed, Self::RolledBack];
+
+    /// The message of a status with this verdict.
+    pub const fn message(self) -> &'static str {
+        match self {
+            Self::Unconfirmed => "not confirmed by its node",
+            Self::Confirmed => "confirmed by its node",
+            Self::RolledBack => "rolled back by its node",
+        }
+    }
+}
+
 /// Sent beside the response to a heartbeat while managers can store nothing, and so replace no task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct WritesRefused {}
@@ -45,11 +59,16 @@ impl crate::Record for WritesRefused {
 }
 
 impl TaskStatus {
+    /// This status with a verdict.
+    pub fn with_verdict(self, verdict: Verdict) -> Self {
+        Self { message: verdict.message().into(), verdict: Some(verdict), ..self }
+    }
+
     /// Whether the task has run, and was confirmed if it had to be. Its slot may then return to its
     /// version.
     pub fn is_established(&self) -> bool {
         use TaskState::{Complete, Failed, Running, Shutdown};
-        match (self.verdict(), self.state) {
+        match (self.verdict, self.state) {
             (Some(verdict), _) => verdict == Verdict::Confirmed,
             (None, Shutdown) => self.started_at.is_some() || self.exit.is_some(),
             (None, state) => matches!(state, Running | Complete | Failed),

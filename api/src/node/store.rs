@@ -205,17 +205,24 @@ impl RedisServer {
 pub struct StoreRecord {
     /// Names the data on the home node. An import gives the store a new id.
     pub id: Id<StoreRecord>,
-    /// The encoded [`StoreHome`]. Read it with [`home`](Self::home()).
-    pub home: Id<Node>,
+    /// What holds it.
+    pub home: StoreHome,
+}
+
+impl StoreRecord {
+    /// Whether the group holds the store.
+    pub fn is_replicated(&self) -> bool {
+        self.home == StoreHome::Group
+    }
 }
 
 impl Record for StoreRecord {
     const KIND: &'static str = "store";
 }
 
-/// What holds a store's data and accepts its writes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(from = "Id<Node>", into = "Id<Node>")]
+/// What holds a store's data and accepts its writes. In records and messages it has the form of a
+/// node's ID, and the group has one that no node has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum StoreHome {
     /// The [store group](crate::StoreGroup), which replicates it.
     Group,
@@ -224,12 +231,44 @@ pub enum StoreHome {
 }
 
 impl StoreHome {
+    const GROUP_ID: Id<Node> = Id::from_u128(1 << 64);
+
+    fn of_id(id: Id<Node>) -> Self {
+        if id == Self::GROUP_ID { Self::Group } else { Self::Node(id) }
+    }
+
     /// The home node, unless the store is replicated.
     pub fn node(self) -> Option<Id<Node>> {
         match self {
             Self::Group => None,
             Self::Node(node) => Some(node),
         }
+    }
+}
+
+impl std::fmt::Display for StoreHome {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(&self.node().unwrap_or(Self::GROUP_ID), f)
+    }
+}
+
+impl std::str::FromStr for StoreHome {
+    type Err = crate::IdParseError;
+
+    fn from_str(text: &str) -> std::result::Result<Self, Self::Err> {
+        text.parse().map(Self::of_id)
+    }
+}
+
+impl Serialize for StoreHome {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> std::result::Result<S::Ok, S::Error> {
+        self.node().unwrap_or(Self::GROUP_ID).serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for StoreHome {
+    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> std::result::Result<Self, D::Error> {
+        Id::deserialize(from).map(Self::of_id)
     }
 }
 

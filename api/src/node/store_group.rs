@@ -255,6 +255,9 @@ mod tests {
         let stored = stored.replace(r#""settled""#, &faults);
         let group: StoreGroup = serde_json::from_str(&stored).unwrap();
         assert_eq!(serde_json::to_string(&group).unwrap(), stored);
-        assert_eq!(StoreRecord::GROUP.to_string(), "0000000000003w5e11264sgsg");
+        let (home, id) = (crate::StoreHome::Group, "0000000000003w5e11264sgsg");
+        assert_eq!((home.to_string(), id.parse()), (id.to_owned(), Ok(home)));
+        assert_eq!(serde_json::to_value(home).unwrap(), id);
+        assert_eq!(serde_json::from_value::<crate::StoreHome>(id.into()).unwrap(), home);
     }
 }

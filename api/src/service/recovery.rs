@@ -16,6 +16,11 @@ impl RestartPolicy {
         self.delay == Self::default().delay
     }
 
+    /// Whether a node that applies this policy backs off.
+    pub fn backs_off(&self) -> bool {
+        self.has_default_delay() && !self.has_fixed_delay
+    }
+
     /// The delay after a run that was delayed by `previous` and lasted for `ran`. It doubles until
     /// starts are [`Self::BACKOFF_MAX`] apart, so a run of that length resets it.
     pub fn backoff(&self, previous: Duration, ran: Duration) -> Duration {

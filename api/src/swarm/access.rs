@@ -3,11 +3,13 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::{Digest, Error, Id, Meta, Result, Time};
+use crate::{Digest, Error, Id, Meta, Result, Time, excerpt};
 
-/// A user's permissions. Each role includes the ones before it.
+/// A user's permissions. From the viewer on, each role includes the ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
+    /// Only creates, lists, suspends and removes the tenants of [some templates](AccessSpec::templates).
+    Provisioner,
     /// Has read-only access.
     Viewer,
     /// Creates and removes configs and secrets, but cannot edit services.
@@ -20,11 +22,12 @@ pub enum Role {
 
 impl Role {
     /// All roles, from the least to the most privileged.
-    pub const ALL: [Self; 4] = [Self::Viewer, Self::Config, Self::Operator, Self::Admin];
+    pub const ALL: [Self; 5] = [Self::Provisioner, Self::Viewer, Self::Config, Self::Operator, Self::Admin];
 
     /// The name in flags and output.
     pub const fn name(self) -> &'static str {
         match self {
+            Self::Provisioner => "provisioner",
             Self::Viewer => "viewer",
             Self::Config => "config",
             Self::Operator => "operator",
@@ -45,7 +48,8 @@ impl FromStr for Role {
     fn from_str(word: &str) -> Result<Self> {
         Self::ALL.into_iter().find(|role| role.name() == word).ok_or_else(|| {
             Error::invalid(format!(
-                "the role must be viewer, config, operator or admin, got `{word}`"
+                "the role must be viewer, config, operator, admin or provisioner, got `{}`",
+                excerpt(word)
             ))
         })
     }
@@ -71,11 +75,22 @@ pub struct AccessSpec {
     pub role: Role,
     /// The stack to which it is limited, or `None` for swarm-wide access.
     pub stack: Option<String>,
+    /// The tenant templates that a provisioner may use; empty for all.
+    pub templates: Vec<String>,
     /// The SHA-256 digest of the token, or of the certificate in DER. Only the holder has the
     /// token, and it is too random to recover from its digest.
     pub proof: Digest,
     /// When it expires, if ever.
     pub expires_at: Option<Time>,
+}
+
+impl AccessSpec {
+    /// Whether a provisioner with this credential manages the tenants of `template`, which is empty
+    /// for a tenant without one.
+    pub fn allows_template(&self, template: &str) -> bool {
+        !template.is_empty()
+            && (self.templates.is_empty() || self.templates.iter().any(|own| own == template))
+    }
 }
 
 impl Access {

@@ -11,6 +11,7 @@ pub(crate) mod spec;
 pub mod standalone;
 pub(crate) mod swarm_settings;
 pub(crate) mod task;
+pub(crate) mod task_error;
 pub(crate) mod tenant;
 pub(crate) mod trusted_proxies;
 pub(crate) mod web_ui;

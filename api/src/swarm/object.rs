@@ -5,11 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{
-    Bytes, Demand, Digest, EndpointSpec, Id, ImageInfo, Mode, Mount, MountKind, NanoCpus, Need,
-    PortConfig, SecretBytes, ServiceSpec, Skew, TaskState, Time, UpdateConfig, UpdateOrder,
-    WorkloadKind,
-};
+use crate::{Bytes, Demand, EndpointSpec, Id, ImageInfo, Mode, Mount, MountKind, Need, PortConfig, SecretBytes, ServiceSpec, Skew, TaskState, Time, UpdateConfig, UpdateOrder, WorkloadKind, NodeDescription};
 
 /// Metadata of every object.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -218,40 +214,6 @@ impl Availability {
     }
 }
 
-/// A node's self-description. Untrusted: a worker may lie.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct NodeDescription {
-    /// Its host name.
-    pub hostname: String,
-    /// `linux`.
-    pub os: String,
-    /// `x86_64`.
-    pub arch: String,
-    /// CPU capacity.
-    pub cpus: NanoCpus,
-    /// Total memory.
-    pub memory: Bytes,
-    /// Its task limit, regardless of reservations; `None` if not reported.
-    pub tasks_max: Option<u64>,
-    /// Skep's version there.
-    pub engine_version: String,
-    /// Labels from its own configuration.
-    pub engine_labels: BTreeMap<String, String>,
-    /// The lowest port it may listen on: 1024 for most users, 1 for root.
-    pub lowest_port: u16,
-    /// Its generic resources by kind.
-    pub generic: BTreeMap<String, Generic>,
-    /// Supported platforms, by OCI name: `wasip2` (the `os` of a wasm image).
-    pub platforms: BTreeSet<String>,
-    /// The images whose compiled code it holds, by their manifests' digests; the most recent ones.
-    pub compiled: BTreeSet<Digest>,
-    /// The SHA-256 digest of its certificate's root in DER, which tracks a rotation's progress.
-    /// `None` until it is in a multi-node swarm.
-    pub issuer: Option<Digest>,
-    /// The highest feature level that its version supports; 0 if not reported.
-    pub level: u32,
-}
-
 /// Generic resources of one kind: what a node has, or what a task was given (semantics part 6.6).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Generic {
@@ -278,6 +240,8 @@ pub struct NodeStatus {
     pub state: NodeState,
     /// The reason for the state.
     pub message: String,
+    /// Whether the message only says that its traffic is relayed, so that its tasks are reachable.
+    pub is_relayed: bool,
     /// The address it connected from.
     pub addr: String,
     /// Its port for task connections from other nodes; 0 if it accepts none.
@@ -425,9 +389,13 @@ pub struct JobStatus {
 pub struct Workload {
     /// What runs.
     pub kind: WorkloadKind,
-    /// The `os` of its image, such as `wasip2`, with suffixes; see [`Self::capabilities`].
-    pub platform: String,
-    /// The capabilities that it may need.
+    /// The version of core WASI that it needs, such as `wasip2`; empty if that is unknown.
+    pub wasi: String,
+    /// The host interfaces and event triggers that it needs of a node.
+    pub capabilities: BTreeSet<String>,
+    /// Whether the image has an interpreter and an app's sources.
+    pub is_interpreted: bool,
+    /// The access that its imports suggest.
     pub needs: Vec<Need>,
 }
 
@@ -462,6 +430,8 @@ pub struct UpdateStatus {
     pub completed_at: Option<Time>,
     /// A description.
     pub message: String,
+    /// The migration whose failure the message reports.
+    pub failed_migration: Option<String>,
     /// The number of slots to update at its start: the denominator of the failure ratio.
     pub slots: u64,
 }

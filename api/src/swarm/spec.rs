@@ -4,6 +4,7 @@
 //! default is a constant or a method beside the field. Revisions store their JSON.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -245,6 +246,10 @@ pub struct RestartPolicy {
     pub max_attempts: u64,
     /// The window for counting attempts; 0 is unbounded.
     pub window: Duration,
+    /// Whether a node must not back off from the default delay. Only an assignment sets it; a spec
+    /// has [`Self::FIXED_DELAY_LABEL`].
+    #[serde(skip)]
+    pub has_fixed_delay: bool,
 }
 
 impl Default for RestartPolicy {
@@ -254,6 +259,7 @@ impl Default for RestartPolicy {
             delay: Duration::from_secs(5),
             max_attempts: 0,
             window: Duration::ZERO,
+            has_fixed_delay: false,
         }
     }
 }
@@ -399,6 +405,18 @@ pub struct PortConfig {
     pub published: u16,
     /// On which nodes.
     pub mode: PublishMode,
+    /// The only address on which nodes open it, instead of their ingress address.
+    // Absent from the JSON if unset, because the digest of a revision's spec covers that JSON.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_ip: Option<IpAddr>,
+}
+
+impl PortConfig {
+    /// Sets the address that a user wrote. `0.0.0.0` and `::` mean the node's ingress address, as no
+    /// address does.
+    pub fn set_host_ip(&mut self, addr: IpAddr) {
+        self.host_ip = Some(addr).filter(|addr| !addr.is_unspecified());
+    }
 }
 
 /// A transport protocol.

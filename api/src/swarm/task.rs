@@ -6,7 +6,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::{Generic, Id, Meta, Network, Node, PortConfig, Service, SpecVersion, Time};
+use crate::{Generic, Id, Meta, Network, Node, PortConfig, Service, SpecVersion, Time, TaskCause, Verdict};
 
 /// One run of a service's component. Never restarted by managers: another task replaces it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,9 +40,20 @@ pub struct Task {
     pub job_iteration: u64,
     /// The generic resources it was given with its node.
     pub generic: BTreeMap<String, Generic>,
+    /// The node labels that it was assigned with, if its templates read any.
+    pub node_labels: Option<Box<FrozenLabels>>,
     /// The grace period of a requested kill, which counts as a failure so that the task is
     /// replaced. Managers write it, and it only decreases.
     pub kill: Option<Duration>,
+}
+
+/// Labels of a node, as they were when a task was assigned to it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct FrozenLabels {
+    /// The labels that the task reads.
+    pub values: BTreeMap<String, String>,
+    /// Whether it reads the whole map, so that a new label concerns it too.
+    pub is_whole: bool,
 }
 
 /// The place in its service that a task fills. Several tasks may fill one in turn; at most one of
@@ -199,8 +210,16 @@ pub struct TaskStatus {
     pub at: Time,
     /// What happened, `started`.
     pub message: Cow<'static, str>,
-    /// What went wrong, shown in `service ps`.
+    /// What went wrong, as `service ps` shows it. [`Self::with_error`] sets it with the next three.
     pub err: String,
+    /// Why the task waits or has failed, if that is a known cause.
+    pub cause: Option<TaskCause>,
+    /// The node's advice, with which the error ends.
+    pub hint: Option<String>,
+    /// The ports that the error reports as not open on the task's node.
+    pub closed_ports: Vec<u16>,
+    /// The verdict of the task's node, if that has monitored it. The message states it.
+    pub verdict: Option<Verdict>,
     /// How it ended.
     pub exit: Option<ExitInfo>,
     /// How often its node restarted it locally: after the node's own restart, or after a failed run
@@ -244,6 +263,7 @@ impl Task {
             origin: Origin::Fill,
             job_iteration: service.job.map_or(0, |job| job.iteration),
             generic: BTreeMap::new(),
+            node_labels: None,
             kill: None,
         }
     }

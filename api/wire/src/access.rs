@@ -6,6 +6,7 @@ use crate::field::{self, same_words};
 use crate::{WireError, pb};
 
 same_words!(Role, pb::Role, {
+    Provisioner = Provisioner,
     Viewer = Viewer,
     Config = Config,
     Operator = Operator,
@@ -14,7 +15,7 @@ same_words!(Role, pb::Role, {
 
 impl From<&Access> for pb::Access {
     fn from(access: &Access) -> Self {
-        let AccessSpec { name, role, stack, proof, expires_at } = &access.spec;
+        let AccessSpec { name, role, stack, templates, proof, expires_at } = &access.spec;
         Self {
             id: access.id.to_string(),
             meta: Some((&access.meta).into()),
@@ -23,6 +24,7 @@ impl From<&Access> for pb::Access {
             proof: proof.0.to_vec(),
             expires_at: expires_at.map(Time::as_nanos),
             stack: stack.clone(),
+            templates: templates.clone(),
         }
     }
 }
@@ -38,6 +40,7 @@ impl TryFrom<pb::Access> for Access {
                 name: access.name,
                 role: field::known::<pb::Role, _>("Access.role", access.role)?,
                 stack: access.stack,
+templates: access.templates,
                 proof: field::digest("Access.proof", access.proof)?,
                 expires_at: access.expires_at.map(Time::from_nanos),
             },
@@ -54,6 +57,7 @@ impl TryFrom<pb::CreateAccessRequest> for AccessSpec {
             name: request.name,
             role: field::known::<pb::Role, _>("CreateAccessRequest.role", request.role)?,
             stack: request.stack,
+templates: request.templates,
             proof: field::digest("CreateAccessRequest.proof", request.proof)?,
             expires_at: None,
         })

@@ -95,6 +95,11 @@ pub(crate) fn narrow<T: TryFrom<u32>>(field: &'static str, number: u32) -> Resul
     T::try_from(number).map_err(|_| WireError::malformed(field, format!("{number} is too large")))
 }
 
+/// Port numbers.
+pub(crate) fn ports(field: &'static str, numbers: Vec<u32>) -> Result<Vec<u16>, WireError> {
+    numbers.into_iter().map(|number| narrow(field, number)).collect()
+}
+
 /// A duration in nanoseconds; the wire's longest, 584 years, stands for all longer ones.
 pub fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)

@@ -4,12 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{
-    Availability, Bytes, Cluster, ClusterSpec, CollectMap, Compat, Config, ConfigSpec,
-    DefaultEgress, Generic, Ipam, Meta, NanoCpus, Network, NetworkSpec, Node, NodeDescription,
-    NodeRole, NodeSpec, NodeState, NodeStatus, RaftSeat, Secret, SecretBytes, SecretSpec, Skew,
-    SpecVersion, Time,
-};
+use skep_api::{Availability, Bytes, Cluster, ClusterSpec, CollectMap, Compat, Config, ConfigSpec, DefaultEgress, Generic, Ipam, Meta, NanoCpus, Network, NetworkSpec, Node, NodeDescription, NodeRole, NodeSpec, NodeState, NodeStatus, RaftSeat, Secret, SecretBytes, SecretSpec, Skew, SpecVersion, Time, NodeCondition, NodeEngine, RoutePorts};
 
 use crate::field::{self, same_words};
 use crate::{WireError, pb};
@@ -168,6 +163,9 @@ impl TryFrom<pb::NodeSpec> for NodeSpec {
 
 impl From<&NodeDescription> for pb::NodeDescription {
     fn from(description: &NodeDescription) -> Self {
+        let NodeEngine { name, architectures, kept_compilers } = description.engine.clone();
+        let RoutePorts { http, https } = description.route_ports;
+        let devices = description.devices.iter().cloned();
         Self {
             hostname: description.hostname.clone(),
             os: description.os.clone(),
@@ -176,13 +174,22 @@ impl From<&NodeDescription> for pb::NodeDescription {
             memory_bytes: description.memory.0,
             tasks_max: description.tasks_max,
             engine_version: description.engine_version.clone(),
-            engine_labels: description.engine_labels.clone(),
+            engine: Some(pb::NodeEngine { name, architectures, kept_compilers }),
+            seal_key: description.seal_key.clone(),
             lowest_port: u32::from(description.lowest_port),
             generic: generics(&description.generic),
-            platforms: description.platforms.iter().cloned().collect(),
+            capabilities: description.capabilities.iter().cloned().collect(),
+            conditions: description.conditions.iter().map(|it| it.name().to_owned()).collect(),
+            devices: devices.map(|paths| pb::NodeDevice { paths }).collect(),
+            route_ports: Some(pb::RoutePorts { http: http.into(), https: https.into() }),
+            route_error: description.route_error.clone(),
+            closed_route_ports: description.closed_route_ports.iter().map(|&it| it.into()).collect(),
             compiled: description.compiled.iter().map(|digest| digest.0.to_vec()).collect(),
             issuer: description.issuer.map(|digest| digest.0.to_vec()),
+            certificate_expiry: description.certificate_expiry.map(Time::as_nanos),
+            last_seen: description.last_seen.map(Time::as_nanos),
             level: description.level,
+            ..Self::default()
         }
     }
 }
@@ -191,6 +198,9 @@ impl TryFrom<pb::NodeDescription> for NodeDescription {
     type Error = WireError;
 
     fn try_from(description: pb::NodeDescription) -> Result<Self, WireError> {
+        let pb::NodeEngine { name, architectures, kept_compilers } =
+            description.engine.unwrap_or_default();
+        let is_reported = |it: &NodeCondition| description.conditions.iter().any(|name| name == it.name());
         Ok(Self {
             hostname: description.hostname,
             os: description.os,
@@ -199,17 +209,36 @@ impl TryFrom<pb::NodeDescription> for NodeDescription {
             memory: Bytes(description.memory_bytes),
             tasks_max: description.tasks_max,
             engine_version: description.engine_version,
-            engine_labels: description.engine_labels,
+            engine: NodeEngine { name, architectures, kept_compilers },
+            seal_key: description.seal_key,
             lowest_port: field::narrow("NodeDescription.lowest_port", description.lowest_port)?,
             generic: known_generics(description.generic)?,
-            platforms: description.platforms.into_iter().collect(),
+            capabilities: description.capabilities.into_iter().collect(),
+            conditions: NodeCondition::ALL.iter().copied().filter(is_reported).collect(),
+            devices: description.devices.into_iter().map(|device| device.paths).collect(),
+            route_ports: field::optional(description.route_ports)?.unwrap_or_default(),
+            route_error: description.route_error,
+            closed_route_ports: field::ports("NodeDescription.closed_route_ports", description.closed_route_ports)?,
             compiled: (description.compiled.into_iter())
                 .map(|bytes| field::digest("NodeDescription.compiled", bytes))
                 .collect::<Result<_, _>>()?,
             issuer: (description.issuer)
                 .map(|bytes| field::digest("NodeDescription.issuer", bytes))
                 .transpose()?,
+            certificate_expiry: description.certificate_expiry.map(Time::from_nanos),
+            last_seen: description.last_seen.map(Time::from_nanos),
             level: description.level,
+        })
+    }
+}
+
+impl TryFrom<pb::RoutePorts> for RoutePorts {
+    type Error = WireError;
+
+    fn try_from(ports: pb::RoutePorts) -> Result<Self, WireError> {
+        Ok(Self {
+            http: field::narrow("RoutePorts.http", ports.http)?,
+            https: field::narrow("RoutePorts.https", ports.https)?,
         })
     }
 }
@@ -257,6 +286,7 @@ impl From<&NodeStatus> for pb::NodeStatus {
         Self {
             state: pb::NodeState::from(status.state).into(),
             message: status.message.clone(),
+            is_relayed: status.is_relayed,
             addr: status.addr.clone(),
             mesh_port: u32::from(status.mesh_port),
             spec_version: status.spec_version.0,
@@ -273,6 +303,7 @@ impl TryFrom<pb::NodeStatus> for NodeStatus {
         Ok(Self {
             state: field::known::<pb::NodeState, _>("NodeStatus.state", status.state)?,
             message: status.message,
+            is_relayed: status.is_relayed,
             addr: status.addr,
             mesh_port: field::narrow("NodeStatus.mesh_port", status.mesh_port)?,
             since: Time::from_nanos(status.since),

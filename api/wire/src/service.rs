@@ -119,7 +119,9 @@ impl From<&Workload> for pb::Workload {
     fn from(workload: &Workload) -> Self {
         Self {
             kind: workload.kind.to_string(),
-            platform: workload.platform.clone(),
+            wasi: workload.wasi.clone(),
+capabilities: workload.capabilities.iter().cloned().collect(),
+is_interpreted: workload.is_interpreted,
             needs: workload.needs.iter().map(|&need| pb::Need::from(need).into()).collect(),
         }
     }
@@ -133,7 +135,9 @@ impl TryFrom<pb::Workload> for Workload {
         let needs = needs.map(|need| field::known::<pb::Need, _>("Workload.needs", need));
         Ok(Self {
             kind: kind(&workload.kind)?,
-            platform: workload.platform,
+            wasi: workload.wasi,
+capabilities: workload.capabilities.into_iter().collect(),
+is_interpreted: workload.is_interpreted,
             needs: needs.collect::<Result<_, _>>()?,
         })
     }
@@ -185,6 +189,7 @@ impl From<&UpdateStatus> for pb::UpdateStatus {
             started_at: status.started_at.as_nanos(),
             completed_at: status.completed_at.map(Time::as_nanos),
             message: status.message.clone(),
+failed_migration: status.failed_migration.clone(),
             slots: status.slots,
         }
     }
@@ -199,6 +204,7 @@ impl TryFrom<pb::UpdateStatus> for UpdateStatus {
             started_at: Time::from_nanos(status.started_at),
             completed_at: status.completed_at.map(Time::from_nanos),
             message: status.message,
+failed_migration: status.failed_migration,
             slots: status.slots,
         })
     }

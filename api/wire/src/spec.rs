@@ -152,6 +152,7 @@ impl From<&RestartPolicy> for pb::RestartPolicy {
             delay_ns: field::nanos(policy.delay),
             max_attempts: policy.max_attempts,
             window_ns: field::nanos(policy.window),
+has_fixed_delay: policy.has_fixed_delay,
         }
     }
 }
@@ -167,6 +168,7 @@ impl TryFrom<pb::RestartPolicy> for RestartPolicy {
             delay: Duration::from_nanos(policy.delay_ns),
             max_attempts: policy.max_attempts,
             window: Duration::from_nanos(policy.window_ns),
+has_fixed_delay: policy.has_fixed_delay,
         })
     }
 }
@@ -289,6 +291,7 @@ impl From<&PortConfig> for pb::PortConfig {
             target: u32::from(port.target),
             published: u32::from(port.published),
             mode: pb::PublishMode::from(port.mode).into(),
+host_ip: port.host_ip.map(|addr| addr.to_string()),
         }
     }
 }
@@ -303,6 +306,7 @@ impl TryFrom<pb::PortConfig> for PortConfig {
             target: field::narrow("PortConfig.target", port.target)?,
             published: field::narrow("PortConfig.published", port.published)?,
             mode: field::known::<pb::PublishMode, _>("PortConfig.mode", port.mode)?,
+host_ip: port.host_ip.map(|it| field::addr("PortConfig.host_ip", &it)).transpose()?,
         })
     }
 }

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use skep_api::{
-    ExitInfo, Origin, Slot, SpecVersion, Task, TaskAddress, TaskReport, TaskState, TaskStatus, Time,
-};
+use skep_api::{ExitInfo, Origin, Slot, SpecVersion, Task, TaskAddress, TaskReport, TaskState, TaskStatus, Time, FrozenLabels, TaskCause, Verdict};
 
 use crate::field::{self, same_words};
 use crate::object::{generics, known_generics};
@@ -15,6 +13,27 @@ same_words!(Origin, pb::Origin, {
     Update = Update,
     Restart = Restart,
     Move = Move,
+});
+same_words!(TaskCause, pb::TaskCause, {
+    Quota = Quota,
+    Volume = Volume,
+    Occupied = Occupied,
+    Evicted = Evicted,
+    Downloading = Downloading,
+    Compiling = Compiling,
+    NoSuchImage = NoSuchImage,
+    Disk = Disk,
+    WrongTarget = WrongTarget,
+    Exited = Exited,
+    OutOfMemory = OutOfMemory,
+    TenantOutOfMemory = TenantOutOfMemory,
+    NodeOutOfMemory = NodeOutOfMemory,
+    Unhealthy = Unhealthy,
+});
+same_words!(Verdict, pb::TaskVerdict, {
+    Unconfirmed = Unconfirmed,
+    Confirmed = Confirmed,
+    RolledBack = RolledBack,
 });
 
 /// A task's state as the number on the wire, which is its place in the order.
@@ -47,6 +66,7 @@ impl From<&Task> for pb::Task {
             origin: pb::Origin::from(task.origin).into(),
             job_iteration: task.job_iteration,
             generic: generics(&task.generic),
+node_labels: task.node_labels.as_deref().map(Into::into),
             kill_grace_ns: task.kill.map(field::nanos),
         }
     }
@@ -76,8 +96,21 @@ impl TryFrom<pb::Task> for Task {
             origin: field::known::<pb::Origin, _>("Task.origin", task.origin)?,
             job_iteration: task.job_iteration,
             generic: known_generics(task.generic)?,
+node_labels: task.node_labels.map(|labels| Box::new(labels.into())),
             kill: task.kill_grace_ns.map(Duration::from_nanos),
         })
+    }
+}
+
+impl From<&FrozenLabels> for pb::FrozenLabels {
+    fn from(labels: &FrozenLabels) -> Self {
+        Self { values: labels.values.clone(), is_whole: labels.is_whole }
+    }
+}
+
+impl From<pb::FrozenLabels> for FrozenLabels {
+    fn from(labels: pb::FrozenLabels) -> Self {
+        Self { values: labels.values, is_whole: labels.is_whole }
     }
 }
 
@@ -105,6 +138,10 @@ impl From<&TaskStatus> for pb::TaskStatus {
             at: status.at.as_nanos(),
             message: status.message.clone().into_owned(),
             err: status.err.clone(),
+cause: status.cause.map(|cause| pb::TaskCause::from(cause).into()),
+hint: status.hint.clone(),
+closed_ports: status.closed_ports.iter().map(|&port| port.into()).collect(),
+verdict: status.verdict.map(|verdict| pb::TaskVerdict::from(verdict).into()),
             exit_code: status.exit.map(|exit| exit.code),
             restarts: status.restarts,
             failures: status.failures,
@@ -118,11 +155,20 @@ impl TryFrom<pb::TaskStatus> for TaskStatus {
     type Error = WireError;
 
     fn try_from(status: pb::TaskStatus) -> Result<Self, WireError> {
+        let verdict = match status.verdict {
+            Some(it) => Some(field::known::<pb::TaskVerdict, _>("TaskStatus.verdict", it)?),
+            // Below feature level 11, the state and the assignment caches have only its message.
+            None => Verdict::ALL.into_iter().find(|it| it.message() == status.message),
+        };
         Ok(Self {
             state: state("TaskStatus.state", status.state)?,
             at: Time::from_nanos(status.at),
             message: status.message.into(),
             err: status.err,
+cause: status.cause.and_then(|it| pb::TaskCause::try_from(it).ok()).map(Into::into),
+hint: status.hint,
+closed_ports: field::ports("TaskStatus.closed_ports", status.closed_ports)?,
+verdict,
             exit: status.exit_code.map(|code| ExitInfo { code }),
             restarts: status.restarts,
             failures: status.failures,

@@ -13,8 +13,6 @@ pub enum Detail<'a> {
     RetryAfter(u64),
     /// A service option's name, and the rule that its value breaks.
     InvalidOption(&'a str, &'a str),
-    /// A task lacks memory for this reason.
-    OutOfMemory(&'a str),
     /// The failed request went through a proxy.
     Proxy,
     /// A stored blob does not match its digest.
@@ -45,7 +43,6 @@ impl<'a> Detail<'a> {
             .map(Self::RaiseQuota)
             .or_else(|| capture(POLICY, text).map(Self::ChangePolicy))
             .or_else(|| capture("try again in % s", text)?.parse().ok().map(Self::RetryAfter))
-            .or_else(|| capture("out of memory: *", text).map(Self::OutOfMemory))
             .or_else(|| look_up(PLAIN, text))
     }
 }
