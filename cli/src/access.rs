@@ -86,17 +86,7 @@ async fn create(
         stack,
         lifetime_ns: args.expires.as_deref().map(lifetime).transpose()?,
     };
-    match client.control().create_access(request).await {
-        // A released manager takes a provisioner's rights for an invalid stack name.
-        Err(status)
-            if args.role == AccessRole::Provisioner
-                && skep_wire::code_of(&status) == Some(ErrorCode::InvalidName) =>
-        {
-            Err(CliError::new("the provisioner role needs feature level 6")
-                .hint("upgrade every manager; `skep node ls` shows their versions"))
-        }
-        created => Ok((created?.into_inner().name, role_name)),
-    }
+    Ok((client.control().create_access(request).await?.into_inner().name, role_name))
 }
 
 pub(crate) fn token() -> CliResult<String> {

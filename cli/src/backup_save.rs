@@ -10,7 +10,6 @@ use tonic::Code;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
-use crate::released::manager_lacks_call;
 
 /// The time between two looks at the progress.
 const POLL: Duration = Duration::from_millis(100);
@@ -54,7 +53,7 @@ pub(crate) async fn flush(
         CliError::new(format!("cannot upload the last writes: {}", error.message))
     })?;
     if saved.is_none() {
-        let why = "backups are disabled, or a manager runs Skep 0.4.0 or earlier";
+        let why = "backups are disabled, or you are not an administrator";
         gaps.extend(online.iter().map(|store| gap(store, why)));
     }
     Ok(gaps)
@@ -92,7 +91,7 @@ pub(crate) async fn last_backup(client: &Client, stack: &str) {
     }
 }
 
-/// Returns `None` if the swarm has no backups or cannot do this, or the caller may not ask for it.
+/// Returns `None` if the swarm has no backups, or the caller may not ask for it.
 pub(crate) async fn wait(
     client: &Client,
     mut request: pb::SaveDataRequest,
@@ -103,7 +102,7 @@ pub(crate) async fn wait(
         let progress = match client.backup_lineage().save_data(request.clone()).await {
             Ok(response) => response.into_inner(),
             Err(error)
-                if manager_lacks_call(&error) || error.code() == Code::FailedPrecondition =>
+                if matches!(error.code(), Code::PermissionDenied | Code::FailedPrecondition) =>
             {
                 return Ok(None);
             }

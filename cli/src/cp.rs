@@ -14,7 +14,6 @@ use crate::archive::{self, local};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::interrupt::until_interrupted;
-use crate::released::node_lacks_call;
 use crate::{args, flags, out, output_file, queries, transfer};
 
 /// One side of a copy.
@@ -172,12 +171,7 @@ fn location(task: &str, path: &str) -> pb::ArchiveLocation {
 }
 
 async fn is_directory(client: &Client, task: &str, path: &str) -> CliResult<bool> {
-    match client.archives().stat(location(task, path)).await {
-        Ok(stat) => Ok(stat.into_inner().is_directory),
-        // Older nodes reject the call, but copy files.
-        Err(status) if node_lacks_call(&status) => Ok(false),
-        Err(status) => Err(status.into()),
-    }
+    Ok(client.archives().stat(location(task, path)).await?.into_inner().is_directory)
 }
 
 /// The name of a directory's copy inside an existing directory. `DIR/.` copies only the contents.

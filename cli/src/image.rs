@@ -229,7 +229,6 @@ async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
     let references = references.into_iter().map(|(_, value)| value.to_owned()).collect();
     let images = client.node().list_images(pb::ListImagesRequest { references }).await?;
     let records = skep_wire::records_of(images.metadata()).unwrap_or_default();
-    // A released daemon sends none.
     let interpreters: Option<ImageInterpreters> = records.get().unwrap_or_default();
     let mut rows = Vec::new();
     for image in images.into_inner().images {

@@ -39,9 +39,8 @@ pub(crate) async fn run(client: &Client, verb: Invite) -> CliResult<()> {
         Invite::Update(args) => update(client, args).await,
         Invite::Renew(args) => renew(client, args).await,
         Invite::Close(names) => {
-            let close = async |name| {
-                client.invitations().close_invitation(pb::ByName { name }).await.map_err(link_error)
-            };
+            let close =
+                async |name| client.invitations().close_invitation(pb::ByName { name }).await;
             out::for_each_name(&names.names, close).await
         }
         Invite::Usage { name } => usage(client, name).await,
@@ -56,28 +55,20 @@ pub(crate) async fn run(client: &Client, verb: Invite) -> CliResult<()> {
 
 async fn update(client: &Client, args: InviteUpdate) -> CliResult<()> {
     let InviteUpdate { uses, expires, extend, upstreams, upstream_rm, name } = args;
-    if uses.is_some() || expires.is_some() || extend.is_some() {
-        let mut request = pb::UpdateInvitationRequest::default();
-        (request.name, request.uses) = (name.clone(), uses);
-        (request.expires, request.extend) =
-            (given("--expires", expires)?, given("--extend", extend)?);
-        (request.upstreams, request.remove_upstreams) = (upstreams, upstream_rm);
-        let extends = !request.extend.is_empty();
-        let updated = client.invitations().update_invitation(request).await;
-        let updated = updated.map_err(link_error)?.into_inner();
-        warn(&updated.warnings);
-        if extends {
-            out::note(&format!("Gave {} more time.", count_visitors(updated.extended as usize)));
-        }
-    } else if upstreams.is_empty() && upstream_rm.is_empty() {
+    let changes_link = uses.is_some() || expires.is_some() || extend.is_some();
+    if !changes_link && upstreams.is_empty() && upstream_rm.is_empty() {
         return Err(CliError::new("nothing to change")
             .hint("pass --uses, --expires, --extend, --upstream or --upstream-rm"));
-    } else {
-        // Managers of 0.6.0 also know this call.
-        let mut request = pb::UpdateLoanRequest::default();
-        (request.invitation, request.upstreams, request.remove) =
-            (name.clone(), upstreams, upstream_rm);
-        warn(&client.loans().update_loan(request).await.map_err(loan_error)?.into_inner().warnings);
+    }
+    let mut request = pb::UpdateInvitationRequest::default();
+    (request.name, request.uses) = (name.clone(), uses);
+    (request.expires, request.extend) = (given("--expires", expires)?, given("--extend", extend)?);
+    (request.upstreams, request.remove_upstreams) = (upstreams, upstream_rm);
+    let extends = !request.extend.is_empty();
+    let updated = client.invitations().update_invitation(request).await?.into_inner();
+    warn(&updated.warnings);
+    if extends {
+        out::note(&format!("Gave {} more time.", count_visitors(updated.extended as usize)));
     }
     out::line(&name)
 }
@@ -92,7 +83,7 @@ async fn renew(client: &Client, args: InviteRenew) -> CliResult<()> {
     (update.name, update.uses) = (args.name, args.uses);
     update.expires = given("--expires", args.expires)?;
     let renewed = client.invitations().renew_invitation(request).await;
-    let renewed = renewed.map_err(link_error)?.into_inner();
+    let renewed = renewed?.into_inner();
     warn(&renewed.warnings);
     let link = link(client, &renewed.web_ui_url, &token).await;
     let invitation = renewed.invitation.unwrap_or_default();
@@ -105,14 +96,14 @@ async fn renew(client: &Client, args: InviteRenew) -> CliResult<()> {
     out::line(&link)
 }
 
-/// Says what the visitors lose. It asks only in a terminal, because earlier releases never did.
+/// Says what the visitors lose. It asks only in a terminal, so that scripts do not wait.
 async fn announce_removal(client: &Client, args: &InviteRm) -> CliResult<()> {
     let mut lines = Vec::new();
     for name in &args.names {
         match losses(client, name).await {
             Ok(own) => lines.extend(own),
-            // The removal itself reports an unknown name, and a release without loans has none to end.
-            Err(it) if it.code() == tonic::Code::NotFound || skep_wire::is_unknown_call(&it) => {}
+            // The removal itself reports an unknown name.
+            Err(it) if it.code() == tonic::Code::NotFound => {}
             Err(it) => lines.push(format!(
                 "WARNING: cannot tell what ends with invitation {name}: {}",
                 skep_wire::from_status(&it).message
@@ -174,15 +165,6 @@ async fn link(client: &Client, web_ui_url: &str, token: &str) -> String {
     match web_ui_url {
         "" => format!("{}/invite#{token}", own_web_ui(client).await),
         url => format!("{url}/invite#{token}"),
-    }
-}
-
-fn link_error(status: tonic::Status) -> tonic::Status {
-    match skep_wire::is_unknown_call(&status) {
-        true => tonic::Status::failed_precondition(
-            "changing an invitation's link, uses or times needs Skep 0.7.0 on every manager",
-        ),
-        false => status,
     }
 }
 
@@ -254,18 +236,11 @@ async fn send(
     }
     let mut lending = pb::CreateLendingInvitationRequest::default();
     (lending.invitation, lending.upstreams) = (Some(request), upstreams);
-    client.loans().create_lending_invitation(lending).await.map_err(loan_error)
-}
-
-fn loan_error(status: tonic::Status) -> tonic::Status {
-    match skep_wire::is_unknown_call(&status) {
-        true => tonic::Status::failed_precondition("upstreams need Skep 0.6.0 on every manager"),
-        false => status,
-    }
+    client.loans().create_lending_invitation(lending).await
 }
 
 async fn usage(client: &Client, name: String) -> CliResult<()> {
-    let loan = client.loans().get_loan(pb::ByName { name }).await.map_err(loan_error)?.into_inner();
+    let loan = client.loans().get_loan(pb::ByName { name }).await?.into_inner();
     let mut rows = Vec::new();
     for it in &loan.upstreams {
         let allowed = if it.allow.is_empty() { "no path".into() } else { it.allow.join(", ") };

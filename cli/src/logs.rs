@@ -89,15 +89,8 @@ async fn stream(
     for name in node_names {
         nodes.push(queries::node(client, name).await?.id.to_string());
     }
-    let retained = pb::RetainedLogsRequest { lines: Some(request.clone()), nodes: nodes.clone() };
-    let opened = match client.retained_logs().read_service_logs(retained).await {
-        // A released manager sends the lines of all nodes.
-        Err(status) if skep_wire::is_unknown_call(&status) => {
-            client.logs().read(request.clone()).await
-        }
-        opened => opened,
-    };
-    let mut stream = opened?.into_inner();
+    let retained = pb::RetainedLogsRequest { lines: Some(request.clone()), nodes };
+    let mut stream = client.retained_logs().read_service_logs(retained).await?.into_inner();
     while let Some(message) = stream.message().await? {
         for warning in &message.warnings {
             out::note(warning);
@@ -105,9 +98,7 @@ async fn stream(
         if message.lines.iter().any(|line| !names.prefixes.contains_key(&line.task)) {
             names.read(client, &request, args).await?;
         }
-        for line in
-            message.lines.into_iter().filter(|it| nodes.is_empty() || nodes.contains(&it.node))
-        {
+        for line in message.lines {
             if !names.prefixes.contains_key(&line.task) {
                 names.add_removed(client, &line, args).await;
             }

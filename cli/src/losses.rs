@@ -8,8 +8,7 @@ use crate::client::Client;
 use crate::out;
 
 /// Sends a deploy, update or rollback. If the leader responds with its losses instead, prints those
-/// and sends it again. Returns the response with its other warnings, which are all of them under a
-/// leader of 0.6.0.
+/// and sends it again. Returns the response with its other warnings.
 pub(crate) async fn show_first<M: Clone, R>(
     client: &Client,
     request: Request<M>,

@@ -44,7 +44,6 @@ mod progress;
 mod project;
 mod queries;
 mod registry_auth;
-mod released;
 mod route;
 mod run;
 mod service;

@@ -12,7 +12,6 @@ use crate::args::{FormatOnly, Problems, ProblemsVerb, Webhook, WebhookCreate};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out::{self, Column, List, row};
-use crate::released::or_empty;
 use crate::user_file;
 
 const PROBLEM_COLUMNS: &[Column] = &[
@@ -45,14 +44,14 @@ pub(crate) async fn run(client: &Client, args: Problems) -> CliResult<()> {
             let acknowledge = async |name| {
                 let mut request = pb::AcknowledgeProblemRequest::default();
                 (request.name, request.duration_ns) = (name, duration_ns);
-                client.problems().acknowledge_problem(request).await.map_err(needs_upgrade)
+                client.problems().acknowledge_problem(request).await
             };
             out::for_each_name(names, acknowledge).await
         }
         Some(ProblemsVerb::Unack { names }) => {
             let end = async |name| {
                 let request = pb::ByName { name };
-                client.problems().unacknowledge_problem(request).await.map_err(needs_upgrade)
+                client.problems().unacknowledge_problem(request).await
             };
             out::for_each_name(names, end).await
         }
@@ -61,14 +60,15 @@ pub(crate) async fn run(client: &Client, args: Problems) -> CliResult<()> {
 
 /// The IDs of the services with a task that fails most of its requests.
 pub(crate) async fn failing_services(client: &Client) -> CliResult<Vec<String>> {
-    Ok(or_empty(client.problems().list_failing_services(pb::ListProblemsRequest::default()).await)?
-        .ids)
+    let listed =
+        client.problems().list_failing_services(pb::ListProblemsRequest::default()).await?;
+    Ok(listed.into_inner().ids)
 }
 
 async fn list(client: &Client, args: &Problems) -> CliResult<()> {
     let request = pb::ListProblemsRequest::default();
-    let open = client.problems().list_problems(request).await.map_err(refused)?.into_inner();
-    let known = or_empty(client.problems().list_acknowledged_problems(request).await)?.problems;
+    let open = client.problems().list_problems(request).await?.into_inner();
+    let known = client.problems().list_acknowledged_problems(request).await?.into_inner().problems;
     if !args.all && !known.is_empty() {
         out::note(&format!("{} acknowledged; see `skep problems --all`", known.len()));
     }
@@ -127,7 +127,7 @@ async fn create(client: &Client, args: WebhookCreate) -> CliResult<()> {
     };
     request.url.get_or_insert_default().text = read_address(&args.file)?;
     (request.name, request.kind) = (args.name.clone(), args.kind);
-    let created = client.problems().create_webhook(request).await.map_err(refused)?;
+    let created = client.problems().create_webhook(request).await?;
     match created.into_inner().signing_key {
         Some(key) => {
             out::note("The receiver verifies messages with this key, which is not shown again:");
@@ -141,7 +141,7 @@ async fn create(client: &Client, args: WebhookCreate) -> CliResult<()> {
 
 async fn list_webhooks(client: &Client, args: &FormatOnly) -> CliResult<()> {
     let listed = client.problems().list_webhooks(pb::ListWebhooksRequest::default()).await;
-    let rows = listed.map_err(refused)?.into_inner().webhooks.into_iter().map(|it| {
+    let rows = listed?.into_inner().webhooks.into_iter().map(|it| {
         let state = match (it.is_paused, it.error.is_empty()) {
             (true, _) => "paused",
             (false, true) => "active",
@@ -181,19 +181,4 @@ fn read_address(file: &str) -> CliResult<String> {
 fn nanos(flag: &str, text: &str) -> CliResult<u64> {
     let duration = parse_long_duration(text).map_err(|error| CliError::flag(flag, text, &error))?;
     Ok(skep_wire::nanos(duration))
-}
-
-fn refused(status: tonic::Status) -> CliError {
-    if skep_wire::is_unknown_call(&status) {
-        return CliError::new("problems and webhooks need a release after 0.4.0")
-            .hint("upgrade every manager");
-    }
-    status.into()
-}
-
-fn needs_upgrade(status: tonic::Status) -> tonic::Status {
-    if !skep_wire::is_unknown_call(&status) {
-        return status;
-    }
-    tonic::Status::failed_precondition("acknowledgements need Skep 0.6.0; upgrade every manager")
 }

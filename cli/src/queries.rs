@@ -52,3 +52,13 @@ pub(crate) async fn routes(client: &Client) -> CliResult<Vec<pb::RouteStatus>> {
     }
     Ok(routes)
 }
+
+/// The response, or an empty one if the credential may not make the call.
+pub(crate) fn empty_if_denied<T: Default>(
+    response: tonic::Result<tonic::Response<T>>,
+) -> CliResult<T> {
+    match response {
+        Err(status) if status.code() == tonic::Code::PermissionDenied => Ok(T::default()),
+        response => Ok(response?.into_inner()),
+    }
+}

@@ -11,7 +11,6 @@ use crate::args::{self, ListArgs};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out::{self, Column, List, row};
-use crate::released::manager_lacks_call;
 use crate::{filter, queries};
 
 const COLUMNS: &[Column] = &[
@@ -70,11 +69,7 @@ async fn in_force(client: &Client) -> CliResult<BTreeMap<String, (RouteSpec, Str
         routes.into_iter().for_each(|spec| add(&id, spec, ""));
     }
     let mut rows =
-        match client.route_retention().list_retained_routes(pb::ListRoutesRequest {}).await {
-            // An earlier release retains none.
-            Err(status) if manager_lacks_call(&status) => return Ok(all),
-            response => response?.into_inner(),
-        };
+        client.route_retention().list_retained_routes(pb::ListRoutesRequest {}).await?.into_inner();
     while let Some(row) = rows.message().await? {
         let spec = serde_json::from_str(&row.spec_json).map_err(|error| {
             CliError::new(format!("the manager sent an invalid route: {error}"))

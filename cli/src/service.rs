@@ -11,7 +11,6 @@ use skep_api::{
 };
 use skep_wire::pb;
 
-pub(crate) use self::history::revert;
 use crate::args::{self, Inspect, ListArgs, ServiceCreate, ServiceUpdate, TaskListArgs, Waiting};
 use crate::client::Client;
 use crate::error::{CliError, CliResult, Errors};

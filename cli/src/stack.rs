@@ -26,7 +26,6 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::objects::print_actions;
 use crate::out::{self, Column, List, row};
-use crate::released::history::History;
 use crate::{context, filter, habits, logs, queries, service, tasks};
 
 pub(crate) async fn run(client: &Client, verb: args::Stack) -> CliResult<()> {
@@ -150,13 +149,6 @@ pub(crate) async fn list_services(
     Ok(services)
 }
 
-/// The present and pruned services of a stack; an error if there are none.
-async fn released_history(client: &Client, stack: &str) -> CliResult<History> {
-    let history = History::read(client, stack, list_services(client, stack).await?).await?;
-    let is_empty = history.services.is_empty() && history.pruned.is_empty();
-    if is_empty { Err(nothing_found(client, stack)) } else { Ok(history) }
-}
-
 async fn ls(client: &Client, format: &FormatOnly) -> CliResult<()> {
     let request = pb::ListRequest { labels: vec![STACK_LABEL.to_owned()], ..Default::default() };
     let all = client.control().list_services(request).await?.into_inner().services;
@@ -169,10 +161,7 @@ async fn ls(client: &Client, format: &FormatOnly) -> CliResult<()> {
     let mut stacks: Vec<_> = stacks.into_iter().collect();
     stacks.sort_by_cached_key(|(name, _)| tasks::natural(name));
     let request = pb::ListStackExpiriesRequest {};
-    let expiries = match client.stack_expiries().list_stack_expiries(request).await {
-        Err(status) if skep_wire::is_unknown_call(&status) => Default::default(),
-        listed => listed?.into_inner(),
-    };
+    let expiries = client.stack_expiries().list_stack_expiries(request).await?.into_inner();
     expiries.warnings.iter().for_each(|warning| out::note(&format!("WARNING: {warning}")));
     let dates = expiries.expires_at_ns;
     // The list is the same as Docker's unless a stack expires.

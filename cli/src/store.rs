@@ -12,8 +12,8 @@ use std::path::Path;
 use futures_util::stream;
 use serde_json::{Value, json};
 use skep_api::Bytes;
+use skep_wire::pb;
 use skep_wire::pb::store_details::State;
-use skep_wire::{is_unknown_call, pb};
 use tokio::sync::mpsc;
 
 use self::export::copy_directory;
@@ -139,16 +139,12 @@ async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
 }
 
 pub(crate) async fn list(client: &Client) -> CliResult<Vec<pb::StoreDetails>> {
-    match client.store_catalog().list_store_details(pb::ListStoresRequest {}).await {
-        Err(status) if is_unknown_call(&status) => {}
-        listed => return Ok(listed?.into_inner().stores),
-    }
-    let stores = client.stores().list_stores(pb::ListStoresRequest {}).await?.into_inner().stores;
-    let details = |info: pb::StoreInfo| {
-        let state = if info.available { State::Available } else { State::Unavailable };
-        pb::StoreDetails { info: Some(info), state: state.into(), disk_bytes: None }
-    };
-    Ok(stores.into_iter().map(details).collect())
+    Ok(client
+        .store_catalog()
+        .list_store_details(pb::ListStoresRequest {})
+        .await?
+        .into_inner()
+        .stores)
 }
 
 async fn show(client: &Client, args: &Inspect) -> CliResult<()> {
@@ -233,15 +229,7 @@ fn state_name(state: State) -> &'static str {
 }
 
 fn print_name(response: Result<tonic::Response<pb::StoreInfo>, tonic::Status>) -> CliResult<()> {
-    out::line(&print_warnings(response.map_err(explain_unknown_call)?).name)
-}
-
-fn explain_unknown_call(status: tonic::Status) -> CliError {
-    if !is_unknown_call(&status) {
-        return status.into();
-    }
-    CliError::new("this command needs a newer release of Skep on the managers and nodes")
-        .hint("`skep node ls` shows their versions")
+    out::line(&print_warnings(response?).name)
 }
 
 fn print_warnings(response: tonic::Response<pb::StoreInfo>) -> pb::StoreInfo {

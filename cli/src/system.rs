@@ -11,7 +11,6 @@ use crate::args::System;
 use crate::client::Client;
 use crate::error::CliResult;
 use crate::out::{self, Column, List, row};
-use crate::released::node_lacks_call;
 use crate::{events, info};
 
 const COLUMNS: &[Column] = &[
@@ -48,12 +47,9 @@ pub(crate) async fn run(client: &Client, verb: System) -> CliResult<()> {
     }
 }
 
-/// The stores on the connected node. A node of an earlier release lists none.
+/// The stores on the connected node.
 async fn local_stores(client: &Client) -> CliResult<Vec<pb::StoreFiles>> {
-    match client.local_stores().list_local_stores(pb::ListHeldStores {}).await {
-        Err(status) if node_lacks_call(&status) => Ok(Vec::new()),
-        listed => Ok(listed?.into_inner().stores),
-    }
+    Ok(client.local_stores().list_local_stores(pb::ListHeldStores {}).await?.into_inner().stores)
 }
 
 /// One line of `system df`.

@@ -101,7 +101,7 @@ async fn ls(client: &Client, args: &ListArgs, all: bool) -> CliResult<()> {
             };
             let earlier =
                 client.node().list_local_copies(pb::ListEarlierCopiesRequest::default()).await;
-            let earlier = crate::released::or_empty(earlier)?.copies;
+            let earlier = earlier?.into_inner().copies;
             let status = |name: &str| {
                 earlier.iter().find(|it| it.volume == name).map(|it| it.status.clone())
             };

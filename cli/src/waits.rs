@@ -7,7 +7,6 @@ use skep_wire::pb;
 
 use crate::client::Client;
 use crate::error::CliResult;
-use crate::released::is_unimplemented;
 
 /// Explanations by task ID.
 #[derive(Debug, Default)]
@@ -63,8 +62,8 @@ impl Waits {
                 self.is_moving = records.get::<MovingVolumes>()?.is_some();
                 response.into_inner()
             }
-            // Removed meanwhile: then nothing waits. An older manager explains nothing.
-            Err(status) if status.code() == tonic::Code::NotFound || is_unimplemented(&status) => {
+            // Removed meanwhile: then nothing waits.
+            Err(status) if status.code() == tonic::Code::NotFound => {
                 return Ok(());
             }
             Err(status) => return Err(status.into()),

@@ -24,7 +24,7 @@ use skep_api::{Digest, Error, ErrorKind, Id, Node, Result};
 use skep_backup::Location;
 use skep_images::ImageStore;
 use skep_manager_core::backup::BackupSettings;
-use skep_manager_core::{Store, View};
+use skep_manager_core::{FEATURE_LEVEL, Store, View};
 use skep_wire::pb;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio_util::io::StreamReader;
@@ -161,7 +161,7 @@ pub struct Backup {
 pub(crate) struct Rebuild {
     pub(crate) source: String,
     pub(crate) keep_workers: bool,
-    /// The target and the endpoint that the command named. A client of 0.3.0 does not send them.
+    /// The target and the endpoint that the command named.
     named: Option<(String, String)>,
     /// The stores that have a backup, but are newer than the state.
     pub(crate) unlisted: Vec<String>,
@@ -184,10 +184,10 @@ impl Rebuild {
         Self { source, keep_workers, named, unlisted, credentials }
     }
 
-    /// Whether backups continue. They do for a client of 0.3.0, which would not report their end.
+    /// Whether backups continue: only if the command named their target.
     pub(crate) fn continues(&self, settings: &BackupSettings) -> bool {
         let own = Location::parse(&settings.target, &settings.endpoint, "").ok();
-        self.named.as_ref().is_none_or(|(target, endpoint)| {
+        self.named.as_ref().is_some_and(|(target, endpoint)| {
             Location::parse(target, endpoint, "").is_ok_and(|named| Some(named) == own)
         })
     }
@@ -226,11 +226,10 @@ impl BackupReader {
 }
 
 impl Backup {
-    /// Opens a backup with its key. `level` is the highest supported feature level.
+    /// Opens a backup with its key.
     pub async fn open(
         mut file: impl AsyncRead + Send + Unpin + 'static,
         key: &str,
-        level: u32,
     ) -> Result<Self> {
         let cipher = BackupKey::parse(key)?.cipher();
         let mut form = Vec::new();
@@ -262,8 +261,7 @@ impl Backup {
         }
         let mut snapshot = Zeroizing::new(Vec::with_capacity(pieces.iter().map(|p| p.len()).sum()));
         pieces.into_iter().for_each(|piece| snapshot.extend_from_slice(&piece));
-        let (snapshot, view) =
-            blocking(move || read(&snapshot, level).map(|v| (snapshot, v))).await?;
+        let (snapshot, view) = blocking(move || read(&snapshot).map(|v| (snapshot, v))).await?;
         Ok(Self { snapshot, view, rebuild: None, keeps_credentials: false, images, rest })
     }
 
@@ -315,10 +313,10 @@ impl Backup {
     }
 }
 
-fn read(snapshot: &[u8], level: u32) -> Result<View> {
+fn read(snapshot: &[u8]) -> Result<View> {
     let needed = of_snapshot(snapshot);
-    if needed > level {
-        return Err(too_old(needed, level));
+    if needed > FEATURE_LEVEL {
+        return Err(too_old(needed, FEATURE_LEVEL));
     }
     let unreadable = |why: &dyn std::fmt::Display| damaged(&format!("its content ({why})"));
     let state = pb::Snapshot::decode(snapshot).map_err(|e| unreadable(&e))?;
@@ -358,7 +356,7 @@ mod tests {
     use std::sync::Arc;
 
     use skep_api::{Config, ConfigSpec, Meta, NodeRole, NodeSpec, RaftSeat, Time};
-    use skep_manager_core::{Change, Entry, FEATURE_LEVEL, Object};
+    use skep_manager_core::{Change, Entry, Object};
 
     use super::*;
 
@@ -392,7 +390,7 @@ mod tests {
         for (parts, reason) in [(PARTS_MAX, "part 1 of 2048"), (u32::MAX, "limit is 2048 MiB")] {
             let head = [&[0; 8][..], &parts.to_be_bytes(), &[0; 4]].concat();
             let head = key.cipher().encrypt(HEAD, 16, |out| out.extend(head)).expect("encrypted");
-            let opened = open(&[FORM, &head].concat(), &key.reveal(), FEATURE_LEVEL).await;
+            let opened = open(&[FORM, &head].concat(), &key.reveal()).await;
             let error = opened.map(drop).expect_err("rejected");
             assert!(error.message.contains(reason), "{error}");
         }
@@ -403,7 +401,7 @@ mod tests {
         let mut snapshot = view().snapshot();
         snapshot.objects.push(crate::storage::tests::damaged_settings());
         let bytes = snapshot_to_pb(&snapshot).encode_to_vec();
-        let error = read(&bytes, FEATURE_LEVEL).map(drop).expect_err("refused");
+        let error = read(&bytes).map(drop).expect_err("refused");
         assert!(error.message.contains("record `settings/swarm` is damaged"), "{error}");
     }
 
@@ -436,14 +434,14 @@ mod tests {
         Writing::begin(&view(), key, 0).collect::<io::Result<Vec<_>>>().expect("sealed").concat()
     }
 
-    async fn open(file: &[u8], key: &str, level: u32) -> Result<Backup> {
-        let mut opened = Backup::open(io::Cursor::new(file.to_vec()), key, level).await?;
+    async fn open(file: &[u8], key: &str) -> Result<Backup> {
+        let mut opened = Backup::open(io::Cursor::new(file.to_vec()), key).await?;
         let dir = tempfile::tempdir().expect("a directory");
         opened.load_images(&crate::tests::store(dir.path())).await.map(|()| opened)
     }
 
     async fn refused(file: &[u8], key: &str) -> String {
-        let error = open(file, key, FEATURE_LEVEL).await.err().expect("refused");
+        let error = open(file, key).await.err().expect("refused");
         assert!(error.hint.is_some(), "{error}");
         error.message
     }
@@ -455,7 +453,7 @@ mod tests {
         assert!(!file.windows(32).any(|window| window == [3; 32]), "it is sealed");
         let text = key.reveal();
         assert_eq!(text.len(), "SKEPBACKUP-1-".len() + 43);
-        let opened = open(&file, &format!("{text}\n"), FEATURE_LEVEL).await.expect("opens");
+        let opened = open(&file, &format!("{text}\n")).await.expect("opens");
         assert_eq!(opened.view.snapshot(), view().snapshot());
         assert_eq!(opened.managers(), ["192.0.2.1:2377"]);
         let at = |ip: &str| opened.manager_at(ip.parse().expect("an address"));
@@ -479,8 +477,13 @@ mod tests {
         assert_eq!(refused(&file[..file.len() - 1], &text).await, part(3));
         assert_eq!(refused(&file[..FORM.len() + HEAD_LEN], &text).await, part(1));
         assert!(refused(&[&file[..], b"x"].concat(), &text).await.contains("its end"));
-        let newer = open(&file, &text, 0).await.err().expect("refused");
-        let level = format!("feature level {}", crate::FEATURE_LEVEL);
-        assert!(newer.message.contains(&level), "{newer}");
+    }
+
+    #[test]
+    fn a_backup_of_a_later_feature_level_is_refused() {
+        let level = FEATURE_LEVEL + 1;
+        let later = pb::Snapshot { level, ..snapshot_to_pb(&view().snapshot()) };
+        let error = read(&later.encode_to_vec()).map(drop).expect_err("refused");
+        assert!(error.message.contains(&format!("feature level {level}")), "{error}");
     }
 }

@@ -2,8 +2,6 @@
 //!
 //! Entries and snapshots state their feature level in a field that every version reads first. A
 //! manager with a lower level stops participating and keeps its data for an upgrade.
-//!
-//! Each change declares the level that it needs (`Change::level`), and is not proposed below it.
 
 use prost::Message;
 use skep_api::{Error, ErrorKind};

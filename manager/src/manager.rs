@@ -30,6 +30,7 @@ use tonic::service::Routes;
 
 use self::join::JOINING_FILE;
 pub use self::join::has_interrupted_join;
+use crate::FEATURE_LEVEL;
 use crate::access::rights_of;
 use crate::ca::{self, Ca};
 use crate::clock;
@@ -64,8 +65,6 @@ pub struct ManagerConfig {
     pub dial: Arc<dyn Dial>,
     /// Decrypts its keys if the swarm is autolocked, and encrypts those of a joining manager.
     pub unlock_key: Option<SecretBytes>,
-    /// Its highest supported feature level: [`FEATURE_LEVEL`], except in upgrade tests.
-    pub level: u32,
 }
 
 /// A new swarm's initial state.
@@ -119,7 +118,7 @@ impl Manager {
         let node = first_node(config.node, member.id, genesis.clone());
         let mut first = admit_init(&view, genesis.cluster, authority, node, &mut ids)?.changes;
         // This is the only manager, so all support the level.
-        first.push(Change::Level(config.level));
+        first.push(Change::Level(FEATURE_LEVEL));
         let founded = found((db, ring), &config, StartMode::Bootstrap).await?;
         let begun = match founded.group.propose(first).await {
             // The directory now holds a manager's data.
@@ -454,8 +453,8 @@ fn open_db(config: &ManagerConfig) -> Result<(Db, KeyRing)> {
     }
     let ring = KeyRing::load(&config.dir, config.unlock_key.as_ref()).map_err(key_error)?;
     let db = Db::open(&file, ring.cipher()).map_err(start_error)?;
-    if db.level() > config.level {
-        return Err(too_old(db.level(), config.level));
+    if db.level() > FEATURE_LEVEL {
+        return Err(too_old(db.level(), FEATURE_LEVEL));
     }
     Ok((db, ring))
 }
@@ -478,8 +477,7 @@ async fn found(
     let (db, reader) = (Arc::new(db), Arc::new(StoreReader::new(start)));
     let lock = Autolock::new(db.clone(), ring);
     let (dir, links) = (config.dir.clone(), Links::new(config.dial.clone()));
-    let node = (config.node, config.level);
-    let group = Group::start(db, reader, dir, node, links, mode).await;
+    let group = Group::start(db, reader, dir, config.node, links, mode).await;
     Ok(Founded { group: group.map_err(not_started)?, closed, lock })
 }
 

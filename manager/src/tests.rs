@@ -86,8 +86,8 @@ pub(crate) fn store(dir: &Path) -> ImageStore {
 pub(crate) fn config(dir: &Path) -> ManagerConfig {
     let (images, dial) = (Arc::new(Pins), Arc::new(NoPeers));
     let store = store(dir);
-    let (dir, level) = (dir.to_owned(), crate::FEATURE_LEVEL);
-    ManagerConfig { dir, node: node(), store, images, dial, unlock_key: None, level }
+    let dir = dir.to_owned();
+    ManagerConfig { dir, node: node(), store, images, dial, unlock_key: None }
 }
 
 fn description() -> NodeDescription {

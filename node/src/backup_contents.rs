@@ -4,7 +4,7 @@ use std::io::{Cursor, Read};
 use std::path::Path;
 
 use skep_api::Result;
-use skep_manager::{Backup, FEATURE_LEVEL};
+use skep_manager::Backup;
 use skep_runtime::FileTree;
 use skep_wire::pb;
 use tokio::runtime::Handle;
@@ -14,12 +14,12 @@ pub async fn backed_up_stacks(
     state: Vec<u8>,
     key: &str,
 ) -> Result<Vec<(pb::DeployStackRequest, Option<String>)>> {
-    Ok(Backup::open(Cursor::new(state), key, FEATURE_LEVEL).await?.stacks())
+    Ok(Backup::open(Cursor::new(state), key).await?.stacks())
 }
 
 /// The same, with all that the leader needs for a restore.
 pub async fn saved_stacks(state: Vec<u8>, key: &str) -> Result<Vec<pb::BackedUpStack>> {
-    Ok(Backup::open(Cursor::new(state), key, FEATURE_LEVEL).await?.saved_stacks())
+    Ok(Backup::open(Cursor::new(state), key).await?.saved_stacks())
 }
 
 /// Extracts a volume's backup into `directory` as a node does. It blocks, and needs a tokio runtime.

@@ -38,8 +38,7 @@ impl FullNode {
         let (bound, mut place) =
             NodeAddresses::new(&restore.advertise_addr, &restore.listen_addr, &machine.config.join)
                 .await?;
-        let level = machine.config.feature_level;
-        let mut backup = Backup::open(restore.file, &restore.key, level).await?;
+        let mut backup = Backup::open(restore.file, &restore.key).await?;
         backup.load_images(&machine.images).await?;
         backup.keeps_credentials = restore.keep_credentials;
         match restore.rebuild {

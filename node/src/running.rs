@@ -37,8 +37,7 @@ pub(crate) fn manager_config(
     });
     let (dir, store) = (machine.data_dir.manager(), machine.images.clone());
     let dial = Arc::new(dialer.clone());
-    let (unlock_key, level) = (unlock_key.cloned(), machine.config.feature_level);
-    ManagerConfig { dir, node, store, images, dial, unlock_key, level }
+    ManagerConfig { dir, node, store, images, dial, unlock_key: unlock_key.cloned() }
 }
 
 /// Connects a manager that serves its port to the rest of the node.

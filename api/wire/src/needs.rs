@@ -13,9 +13,6 @@ pub async fn dependents(
     let request = pb::ListDependentsRequest { name: name.to_owned(), kind: kind.into() };
     match Box::pin(node.list_dependents(request)).await {
         Ok(response) => response.into_inner().dependents,
-        Err(status) if crate::is_unknown_call(&status) => {
-            vec![pb::Dependent::unknown("this node needs an upgrade to tell")]
-        }
         Err(status) => vec![pb::Dependent::unknown(status.message())],
     }
 }

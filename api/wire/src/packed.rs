@@ -3,8 +3,6 @@
 //! Concatenated protobuf messages decode as their union, so an item is kept as a *fragment*: an
 //! encoded `AssignmentsMessage` with only that item. A large item also has a packed form, a zstd frame
 //! whose prefix is the version that the node already has.
-//!
-//! Only nodes of feature level 4 or later get the packed form.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read, Write};
@@ -52,7 +50,7 @@ impl SharedItem {
     }
 
     /// The fragment that nodes of every release can read.
-    pub fn plain(&self) -> Bytes {
+    fn plain(&self) -> Bytes {
         self.fragment.clone()
     }
 

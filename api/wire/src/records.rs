@@ -1,4 +1,4 @@
-//! Records in the metadata of a request, a response or an error. Released peers ignore them.
+//! Records in the metadata of a request, a response or an error.
 
 use skep_api::{Error, Records, Result};
 use tonic::metadata::{BinaryMetadataValue, MetadataMap};

@@ -31,8 +31,7 @@ pub struct SecretOpener {
 }
 
 impl SecretSealer {
-    /// Encrypts for the node that sent this `secrets_key`. An older node sends none and gets
-    /// plaintext secrets.
+    /// Encrypts for the node that sent this `secrets_key`. Without a key, secrets stay plaintext.
     ///
     /// # Errors
     ///
@@ -70,7 +69,7 @@ impl SecretOpener {
         (Self { offered, keys: None }, public)
     }
 
-    /// Decrypts a message's secrets in place. Older managers send plaintext.
+    /// Decrypts a message's secrets in place.
     ///
     /// # Errors
     ///

@@ -12,7 +12,7 @@ use tokio::sync::{Notify, mpsc};
 use tonic::{Status, Streaming};
 
 use crate::pb::task_streams_client::TaskStreamsClient;
-use crate::{UserChannel, is_unknown_call, pb, to_status};
+use crate::{UserChannel, pb, to_status};
 
 /// The `StoreJob::kind` that offers a stream to a node. The released enum cannot gain a value.
 pub const JOB_KIND: i32 = 100;
@@ -47,15 +47,7 @@ impl TaskStream {
             Some((next.unwrap_or_else(|_| Some(pb::TaskInput::default()))?, queued))
         });
         let sent = stream::iter([pb::TaskInput { start: Some(start), input: None }]).chain(later);
-        let mut from = match leader.open_task_stream(sent).await {
-            Err(status) if is_unknown_call(&status) => {
-                let text = "a manager runs a release of Skep that lacks `exec` and `port-forward`";
-                let error = Error::new(ErrorKind::FailedPrecondition, text)
-                    .hint("upgrade every manager; `skep node ls` shows the versions");
-                return Err(to_status(&error));
-            }
-            response => response?.into_inner(),
-        };
+        let mut from = leader.open_task_stream(sent).await?.into_inner();
         Ok(Self { opened: from.message().await?.ok_or_else(disconnected)?, to, from })
     }
 

@@ -90,8 +90,6 @@ pub enum Artifact {
     Archive {
         bytes: Vec<u8>,
         digest: Digest,
-        /// It is a site with `_headers` or `_redirects`, which older nodes do not apply.
-        has_site_rules: bool,
         /// That of its component, unless it is a site.
         role: Option<Role>,
     },
@@ -399,11 +397,11 @@ impl Job<'_> {
 }
 
 fn component_archive(image: &SourceImage, component: &[u8]) -> Result<Artifact> {
-    archive(image, false, Some(Role::of(component)))
+    archive(image, Some(Role::of(component)))
 }
 
-fn archive(image: &SourceImage, has_site_rules: bool, role: Option<Role>) -> Result<Artifact> {
+fn archive(image: &SourceImage, role: Option<Role>) -> Result<Artifact> {
     let mut bytes = Vec::new();
     let digest = image.write(&mut bytes).map_err(skep_api::Error::from)?;
-    Ok(Artifact::Archive { bytes, digest, has_site_rules, role })
+    Ok(Artifact::Archive { bytes, digest, role })
 }

@@ -5,7 +5,6 @@
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use skep_api::site_rules;
 use skep_images::SourceImage;
 
 use super::inputs::env_files;
@@ -75,9 +74,7 @@ pub(super) async fn build(
     }
     let copy = sources::copy(location.facts, &files)?;
     let fallback = (site.fallback == Fallback::Always).then_some(INDEX);
-    let has = |name: &str| files.entries.contains_key(Path::new(name));
-    let has_rules = has(site_rules::HEADERS) || has(site_rules::REDIRECTS);
-    archive(&SourceImage::site(copy.path(), fallback), has_rules, None)
+    archive(&SourceImage::site(copy.path(), fallback), None)
 }
 
 impl Found {

@@ -164,9 +164,6 @@ pub struct Daemon {
     /// Print the engine's name and whether this binary compiles, for a daemon of another release
     #[arg(long, hide = true)]
     pub print_engine: bool,
-    /// Feature level to announce, for upgrade tests
-    #[arg(long, value_name = "LEVEL", hide = true)]
-    pub feature_level: Option<u32>,
     /// File with the 32-byte key that encrypts cached assignments (default: in the data directory)
     #[arg(long, value_name = "FILE")]
     pub seal_key_file: Option<PathBuf>,

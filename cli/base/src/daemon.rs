@@ -312,7 +312,6 @@ fn node_config(connect: &Connect, args: Daemon, file: Settings) -> CliResult<Nod
         disk_reserve,
         seal_key_file: args.seal_key_file.or(file.seal_key_file),
         image_cache_max: image_cache_max.unwrap_or(NodeConfig::IMAGE_CACHE_MAX_DEFAULT),
-        feature_level: args.feature_level.unwrap_or(NodeConfig::FEATURE_LEVEL),
         allow_host_ports: [args.allow_host_ports, file.allow_host_port].concat(),
         serial_ports,
         buses,

@@ -8,7 +8,6 @@ use tonic::{Code, Status};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
-use crate::released::{manager_lacks_call, or_empty};
 
 pub(super) async fn accept(client: &Client, name: &str) -> CliResult<()> {
     send_acceptance(client, name.to_owned(), false).await?;
@@ -20,10 +19,9 @@ pub(super) async fn accept(client: &Client, name: &str) -> CliResult<()> {
 
 /// Follows a restore, which decides the branches of the store or volume `name`.
 pub(crate) async fn settle(client: &Client, name: String) {
-    // Without backups, there is no branch.
+    // Without backups there is no branch, and only an administrator decides one.
     if let Err(error) = send_acceptance(client, name.clone(), true).await
-        && !manager_lacks_call(&error)
-        && error.code() != Code::FailedPrecondition
+        && !matches!(error.code(), Code::FailedPrecondition | Code::PermissionDenied)
     {
         out::note(&format!(
             "warning: {}; if `skep backup status` shows a branch, run `skep backup accept {name}`",
@@ -32,19 +30,21 @@ pub(crate) async fn settle(client: &Client, name: String) {
     }
 }
 
-/// The items of the status. A manager of release 0.4.0 has none.
+/// The items of the status.
 pub(super) async fn items(client: &Client) -> CliResult<Vec<pb::LineageItem>> {
-    Ok(or_empty(client.backup_lineage().get_lineage(pb::GetLineageRequest::default()).await)?.items)
+    Ok(client
+        .backup_lineage()
+        .get_lineage(pb::GetLineageRequest::default())
+        .await?
+        .into_inner()
+        .items)
 }
 
 /// Tells the leader whether each snapshot could be restored.
 pub(super) async fn record_proofs(client: &Client, snapshots: BTreeMap<String, bool>) {
     let request = pb::RecordProofsRequest { snapshots };
     if let Err(error) = client.backup_lineage().record_proofs(request).await {
-        let why = match manager_lacks_call(&error) {
-            true => "a manager runs Skep 0.4.0 or earlier".to_owned(),
-            false => CliError::from(error).message,
-        };
+        let why = CliError::from(error).message;
         out::note(&format!("warning: the swarm has not recorded this check: {why}"));
     }
 }

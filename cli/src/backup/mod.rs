@@ -92,7 +92,7 @@ async fn enable(client: &Client, args: BackupEnable) -> CliResult<()> {
         upload_period_secs: seconds("--upload-period", args.upload_period.as_deref())?,
         tenant_budget: args.tenant_budget,
     };
-    status::check_tuning(client, &tuning).await?;
+    status::check_tuning(&tuning)?;
     let request = pb::EnableBackupsRequest {
         target: args.target.target,
         endpoint: args.target.endpoint.unwrap_or_default(),

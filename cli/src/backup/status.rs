@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use skep_api::levels::BACKUP_TUNING_LEVEL;
 use skep_api::{Time, format_duration};
 use skep_wire::pb;
 use tokio::time::Instant;
@@ -12,7 +11,6 @@ use crate::backup_save::{FAILING_MAX, is_transient};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out::{self, Column, List, row};
-use crate::released::manager_lacks_call;
 
 const COLUMNS: &[Column] = &[
     ("Kind", "KIND"),
@@ -144,8 +142,8 @@ pub(super) async fn request(client: &Client, timeout: Option<Duration>) -> CliRe
         let limit = timeout.saturating_sub(began.elapsed()).clamp(CALL_TIME_MIN, FAILING_MAX);
         let response = tokio::time::timeout(limit, Box::pin(follow(client))).await;
         let silent = |_| Err(tonic::Status::unavailable("the leader does not respond"));
-        let (status, is_confirmed) = match response.unwrap_or_else(silent) {
-            Ok(response) => response,
+        let status = match response.unwrap_or_else(silent) {
+            Ok(response) => response.into_inner(),
             // The next leader takes over the request.
             Err(error)
                 if is_transient(&error)
@@ -163,13 +161,6 @@ pub(super) async fn request(client: &Client, timeout: Option<Duration>) -> CliRe
         }
         if old.is_empty() {
             print_warnings(&status);
-            if !is_confirmed {
-                let message = "a backup was made, but a manager of Skep 0.3.0 cannot confirm that \
-                               it has the latest writes";
-                return Err(
-                    CliError::new(message).hint("upgrade all managers, and run the command again")
-                );
-            }
             let items = super::lineage::items(client).await?;
             let flawed = items.iter().filter(|it| it.flaws > 0).map(|it| it.name.as_str());
             check_flaws(&Vec::from_iter(flawed))?;
@@ -189,15 +180,9 @@ pub(super) async fn request(client: &Client, timeout: Option<Duration>) -> CliRe
     }
 }
 
-/// The progress of the last request, and whether it is confirmed. Release 0.3.0 only estimates it.
-async fn follow(client: &Client) -> Result<(pb::BackupStatus, bool), tonic::Status> {
-    match client.backup_coverage().follow_backup(pb::FollowBackupRequest {}).await {
-        Err(error) if manager_lacks_call(&error) => {
-            let request = pb::GetBackupStatusRequest::default();
-            Ok((client.backups().get_backup_status(request).await?.into_inner(), false))
-        }
-        response => Ok((response?.into_inner(), true)),
-    }
+/// The progress of the last request.
+async fn follow(client: &Client) -> tonic::Result<tonic::Response<pb::BackupStatus>> {
+    client.backup_coverage().follow_backup(pb::FollowBackupRequest {}).await
 }
 
 fn incomplete(error: &str, old: &[&pb::BackupItem]) -> CliError {
@@ -213,8 +198,7 @@ fn incomplete(error: &str, old: &[&pb::BackupItem]) -> CliError {
     } else if old.iter().all(|item| !item.error.is_empty()) {
         "fix the causes above; uploads resume by themselves"
     } else {
-        "uploads continue; see `skep backup status`, or wait longer with `--timeout`. Nodes of Skep \
-         0.2.0 and earlier upload nothing"
+        "uploads continue; see `skep backup status`, or wait longer with `--timeout`"
     };
     CliError::new(lines.join("\n")).hint(hint)
 }
@@ -237,21 +221,10 @@ pub(super) fn settings(status: &pb::BackupStatus) -> String {
 }
 
 /// Refuses what [`tune`] would, before `enable` changes anything.
-pub(super) async fn check_tuning(client: &Client, tuning: &pb::BackupTuning) -> CliResult<()> {
-    if *tuning == pb::BackupTuning::default() {
-        return Ok(());
-    }
+pub(super) fn check_tuning(tuning: &pb::BackupTuning) -> CliResult<()> {
     if let Some(secs) = tuning.upload_period_secs.filter(|secs| *secs > UPLOAD_PERIOD_SECS_MAX) {
         let value = format_duration(Duration::from_secs(secs));
         return Err(CliError::new(format!("--upload-period {value} must be from 1s to 1h")));
-    }
-    // Only a manager reports a level, and any other node refuses `enable` itself.
-    let level = client.node().info(pb::InfoRequest {}).await?.into_inner().feature_level;
-    if (1..BACKUP_TUNING_LEVEL).contains(&level) {
-        let message =
-            format!("--upload-period or --tenant-budget needs feature level {BACKUP_TUNING_LEVEL}");
-        return Err(CliError::new(message)
-            .hint("upgrade all managers; `skep node ls` shows their versions"));
     }
     Ok(())
 }
@@ -260,10 +233,8 @@ pub(super) async fn check_tuning(client: &Client, tuning: &pb::BackupTuning) -> 
 pub(super) async fn tune(client: &Client, tuning: pb::BackupTuning) -> CliResult<()> {
     let is_query = tuning == pb::BackupTuning::default();
     let tuning = match client.backup_coverage().tune_backups(tuning).await {
-        Err(error) if manager_lacks_call(&error) => {
-            let error = CliError::new("Skep 0.3.0 has no --upload-period or --tenant-budget");
-            return if is_query { Ok(()) } else { Err(error.hint("upgrade all managers")) };
-        }
+        // Only an administrator may read them.
+        Err(error) if is_query && error.code() == tonic::Code::PermissionDenied => return Ok(()),
         response => response?.into_inner(),
     };
     let period = format_duration(Duration::from_secs(tuning.upload_period_secs.unwrap_or(1)));

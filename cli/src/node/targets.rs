@@ -9,7 +9,6 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out::{self, Column, List, row};
 use crate::queries;
-use crate::released::manager_lacks_call;
 use crate::tasks::natural;
 
 const COLUMNS: &[Column] = &[
@@ -79,12 +78,7 @@ async fn pin_to(
 ) -> CliResult<pb::PinNodeResponse> {
     let mut request = pb::PinNodeToRequest::default();
     (request.node, request.stack, request.revision) = (node, stack, revision.to_owned());
-    match client.targets().pin_node_to(request).await {
-        Err(status) if skep_wire::is_unknown_call(&status) => {
-            Err(CliError::new("--to needs a release after 0.5.0").hint("upgrade every manager"))
-        }
-        pinned => Ok(pinned?.into_inner()),
-    }
+    Ok(client.targets().pin_node_to(request).await?.into_inner())
 }
 
 pub(super) async fn unpin(client: &Client, node: &str, stack: Option<String>) -> CliResult<()> {
@@ -124,8 +118,10 @@ pub(super) async fn summaries(
     are_requested: bool,
 ) -> CliResult<BTreeMap<String, String>> {
     let mut targets = match client.targets().list_targets(pb::ListTargetsRequest::default()).await {
-        // Managers of an earlier release, or a credential for one stack.
-        Err(status) if !are_requested && manager_lacks_call(&status) => Vec::new(),
+        // A credential for one stack.
+        Err(status) if !are_requested && status.code() == tonic::Code::PermissionDenied => {
+            Vec::new()
+        }
         response => response?.into_inner().targets,
     };
     if !are_requested && !targets.iter().any(|it| it.needs_attention) {

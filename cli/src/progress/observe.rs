@@ -59,10 +59,7 @@ pub(super) async fn held_warning(client: &Client, service: &Service) -> CliResul
         )));
     }
     let request = pb::GetRolloutRequest { service: service.id.to_string() };
-    let rollout = match client.rollouts().get_rollout(request).await {
-        Err(status) if skep_wire::is_unknown_call(&status) => return Ok(None),
-        response => response?.into_inner(),
-    };
+    let rollout = client.rollouts().get_rollout(request).await?.into_inner();
     let is_held = !super::current::is_updating(service)
         && rollout.versions.iter().any(|it| it.role != "current" && it.running > 0)
         && matches!(

@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use futures_util::stream;
-use skep_api::{Task, capability};
+use skep_api::Task;
 use skep_wire::pb;
 use skep_wire::task_stream::HEARTBEAT_PERIOD;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -71,45 +71,12 @@ async fn begin(client: &Client, args: args::ServiceRun) -> CliResult<(Call, Stri
     let (to, mut queued) = mpsc::unbounded_channel();
     send(&to, |first| (first.start, first.data) = (Some(start), call));
     let sent = stream::poll_fn(move |context| queued.poll_recv(context));
-    let mut from = match client.commands().run_command(sent).await {
-        Err(status) if skep_wire::is_unknown_call(&status) => {
-            let subject = outdated_managers(client, capability::COMMANDS).await;
-            return Err(lacks(subject.as_deref().unwrap_or("a manager runs"), "skep service run"));
-        }
-        // 0.5.0 sees an empty command.
-        Err(status) if args.invoke.is_some() && status.code() == tonic::Code::InvalidArgument => {
-            return Err(match outdated_managers(client, capability::INVOKE).await {
-                Some(subject) => lacks(&subject, "skep service run --invoke"),
-                None => status.into(),
-            });
-        }
-        response => response?.into_inner(),
-    };
+    let mut from = client.commands().run_command(sent).await?.into_inner();
     let created = from.message().await?.ok_or_else(disconnected)?;
     for warning in &created.warnings {
         out::note(&format!("WARNING: {warning}"));
     }
     Ok((Call { to, from }, created.id))
-}
-
-/// The start of a sentence about the managers that lack a capability.
-async fn outdated_managers(client: &Client, capability: &str) -> Option<String> {
-    let listed = client.control().list_nodes(pb::ListRequest::default()).await;
-    let nodes = listed.map(|listed| listed.into_inner().nodes).unwrap_or_default();
-    let nodes = nodes.into_iter().filter_map(|node| skep_api::Node::try_from(node).ok());
-    let old = nodes.filter(|node| {
-        node.role == skep_api::NodeRole::Manager && !node.description.has(capability)
-    });
-    match Vec::from_iter(old.map(|node| node.description.hostname)).as_slice() {
-        [] => None,
-        [one] => Some(format!("node {one} runs")),
-        several => Some(format!("nodes {} run", several.join(", "))),
-    }
-}
-
-fn lacks(subject: &str, command: &str) -> CliError {
-    CliError::new(format!("{subject} a release of Skep that lacks `{command}`"))
-        .hint("upgrade every manager; `skep node ls` shows the versions")
 }
 
 /// Waits until the job's task has ended, and `relayed` has printed all its output.

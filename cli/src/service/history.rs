@@ -51,7 +51,7 @@ pub(super) async fn rollback(
 }
 
 /// Starts the rollback of a service. Returns its id.
-pub(crate) async fn revert(client: &Client, name: &str, to: Option<u64>) -> CliResult<String> {
+async fn revert(client: &Client, name: &str, to: Option<u64>) -> CliResult<String> {
     let service = super::get(client, name).await?;
     let id = service.id.clone();
     let request = pb::UpdateServiceRequest {

@@ -31,7 +31,7 @@ pub(super) use self::earlier::keep_builds;
 use self::exports::follow_exports;
 use self::fetch::Images;
 use self::load::load_all;
-pub(super) use self::load::{Purpose, check_entry_script, remove_trial_images};
+pub(super) use self::load::{Purpose, remove_trial_images};
 pub(super) use self::parts::parts_of;
 use self::parts::{Composer, Part, Paths, compose_ready_made, link_wash_service};
 use self::schedule::Scheduled;

@@ -38,11 +38,6 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
     let expires = args.expires.as_deref().or(in_file).map(str::to_owned);
     // Before the build, which may add files.
     let provenance = revisions::provenance(&found.dir, args.message.as_deref())?;
-    if args.message.is_some()
-        && !revisions::list(client, &stack).await?.is_some_and(|it| it.is_stored)
-    {
-        out::note("Ignoring --message: it needs feature level 8; upgrade every manager");
-    }
     let survey = survey(client, args, &stack);
     Box::pin(survey.check(&mut found)).await?;
     Box::pin(prepare_images(client, args, &mut found, &stack)).await?;
@@ -143,13 +138,7 @@ pub(super) async fn send(
         };
         let request =
             request.map(|it| pb::DeployExpiringStackRequest { deploy: Some(it), expires });
-        let done = client.stack_expiries().deploy_expiring_stack(request).await;
-        done.map_err(|status| match skep_wire::is_unknown_call(&status) {
-            true => tonic::Status::failed_precondition(
-                "the expiry of a stack needs feature level 6; upgrade every manager",
-            ),
-            false => status,
-        })
+        client.stack_expiries().deploy_expiring_stack(request).await
     };
     let request = revisions::described(deploy, provenance)?;
     let (done, warnings) =

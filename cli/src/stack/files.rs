@@ -385,7 +385,7 @@ pub(super) fn is_marker(file: &str) -> bool {
 
 /// Sets the tenant variables if the client's credential belongs to a tenant.
 pub(super) async fn detect_tenant(client: &Client) {
-    // Released managers lack the call, and the command itself reports any other failure.
+    // The command itself reports any failure.
     if client.has_credential()
         && let Ok(caller) = client.web_ui().get_caller(pb::GetCallerRequest {}).await
         && let pb::GetCallerResponse { tenant, tenant_domain, .. } = caller.into_inner()

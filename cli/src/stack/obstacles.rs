@@ -1,6 +1,5 @@
 //! Asks the daemon about a deploy, to find the obstacles that `skep_build::stack` describes.
 
-use skep_api::variables::SKEP_ENTRY_SCRIPT;
 use skep_api::{Error, STACK_IMAGE_LABEL};
 use skep_build::stack::containers;
 use skep_build::stack::obstacles::{self, Deploy, Obstacle, Trial};
@@ -36,12 +35,6 @@ impl Survey<'_> {
     pub(super) async fn check(self, found: &mut Found) -> CliResult<()> {
         Box::pin(builds::keep_builds(self.client, found, self.stack, self.builds)).await?;
         builds::adapt(found, self.stack);
-        let mut services = found.loaded.project.services.iter();
-        if let Some((name, _)) =
-            services.find(|it| it.1.environment.contains_key(SKEP_ENTRY_SCRIPT))
-        {
-            Box::pin(builds::check_entry_script(self.client, &format!("service {name}"))).await?;
-        }
         let all = Box::pin(self.obstacles(found, Depth::AsNeeded)).await;
         if all.iter().any(|it| it.is_certain) {
             return Err(self.answer(&all));

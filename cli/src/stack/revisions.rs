@@ -5,13 +5,12 @@ use std::process::{Command, Stdio};
 use skep_api::{Provenance, Records, RevisionSetbacks, Time};
 use skep_wire::pb;
 
-use super::{check_name, nothing_found, released_history};
+use super::{check_name, nothing_found};
 use crate::ago::ago;
 use crate::args::ListArgs;
 use crate::client::Client;
-use crate::error::{CliError, CliResult};
+use crate::error::CliResult;
 use crate::out::{self, Column, List, row};
-use crate::released;
 
 const COLUMNS: &[Column] = &[
     ("Revision", "REVISION"),
@@ -23,35 +22,18 @@ const COLUMNS: &[Column] = &[
     ("Message", "MESSAGE"),
 ];
 
-/// The revisions of a stack. `None` if the leader is of a release that has none.
+/// The revisions of a stack.
 pub(super) async fn list(
     client: &Client,
     stack: &str,
-) -> CliResult<Option<pb::ListRevisionsResponse>> {
-    Ok(request_list(client, stack).await?.map(tonic::Response::into_inner))
-}
-
-async fn request_list(
-    client: &Client,
-    stack: &str,
-) -> CliResult<Option<tonic::Response<pb::ListRevisionsResponse>>> {
+) -> CliResult<tonic::Response<pb::ListRevisionsResponse>> {
     check_name(stack)?;
-    match client.revisions().list_revisions(pb::ByName { name: stack.to_owned() }).await {
-        Err(status) if skep_wire::is_unknown_call(&status) => Ok(None),
-        listed => Ok(Some(listed?)),
-    }
-}
-
-/// The refusal of a flag that a released leader cannot follow.
-pub(super) fn needs_upgrade(flag: &str) -> CliError {
-    CliError::new(format!("{flag} needs a release after 0.4.0")).hint("upgrade every manager")
+    Ok(client.revisions().list_revisions(pb::ByName { name: stack.to_owned() }).await?)
 }
 
 /// Lists the revisions, newest first.
 pub(super) async fn history(client: &Client, args: &ListArgs, stack: &str) -> CliResult<()> {
-    let Some(response) = request_list(client, stack).await? else {
-        return released::history::print(&released_history(client, stack).await?, args);
-    };
+    let response = list(client, stack).await?;
     let setbacks = skep_wire::records_of(response.metadata())?.get::<RevisionSetbacks>()?;
     let (listed, setbacks) = (response.into_inner(), setbacks.unwrap_or_default());
     let marks = [("failed", setbacks.failed), ("rolled back", setbacks.rolled_back)];
@@ -89,7 +71,7 @@ pub(super) async fn history(client: &Client, args: &ListArgs, stack: &str) -> Cl
 
 /// Lists the settings that each revision changed.
 pub(super) async fn differences(client: &Client, stack: &str) -> CliResult<()> {
-    let listed = list(client, stack).await?.ok_or_else(|| needs_upgrade("--diff"))?;
+    let listed = list(client, stack).await?.into_inner();
     if listed.revisions.is_empty() {
         return Err(nothing_found(client, stack));
     }

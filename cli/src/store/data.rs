@@ -10,7 +10,7 @@ use skep_api::{Bytes, excerpt};
 use skep_wire::pb;
 use skep_wire::pb::sql_value::Value as Sql;
 
-use super::{explain_unknown_call, unusable};
+use super::unusable;
 use crate::args::{StoreSet, StoreSql};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
@@ -36,7 +36,7 @@ pub(super) async fn sql(client: &Client, args: StoreSql) -> CliResult<()> {
     format.map(out::check_template).transpose()?;
     let request =
         pb::RunSqlRequest { store: full_name(args.name)?, script: script(args.sql, args.file)? };
-    let output = client.store_data().run_sql(request).await.map_err(explain_unknown_call)?;
+    let output = client.store_data().run_sql(request).await?;
     let mut output = output.into_inner();
     let mut results = Vec::<Rows>::new();
     let mut summary = None;
@@ -70,7 +70,7 @@ pub(super) async fn get(client: &Client, store: String, key: String) -> CliResul
     let missing = CliError::new(format!("store {store} has no key {:?}", excerpt(&key)))
         .hint(format!("`skep store keys {store}` lists its keys"));
     let found = client.store_data().get_key(pb::GetKeyRequest { store, key }).await;
-    let value = found.map_err(explain_unknown_call)?.into_inner().value.ok_or(missing)?;
+    let value = found?.into_inner().value.ok_or(missing)?;
     match (io::stdout().is_terminal(), str::from_utf8(&value)) {
         (false, _) => out::raw(&value),
         (true, Ok(text)) => out::line(text.strip_suffix('\n').unwrap_or(text)),
@@ -89,7 +89,8 @@ pub(super) async fn set(client: &Client, args: StoreSet) -> CliResult<()> {
         (None, file) => Some(read(file.as_deref().unwrap_or(Path::new("-")), "value")?),
     };
     let request = pb::SetKeyRequest { store: full_name(args.name)?, key: args.key, value };
-    client.store_data().set_key(request).await.map(drop).map_err(explain_unknown_call)
+    client.store_data().set_key(request).await?;
+    Ok(())
 }
 
 pub(super) async fn keys(
@@ -100,7 +101,7 @@ pub(super) async fn keys(
 ) -> CliResult<()> {
     let store = full_name(store)?;
     let pages = client.store_data().list_keys(pb::ListKeysRequest { store, prefix }).await;
-    let mut pages = pages.map_err(explain_unknown_call)?.into_inner();
+    let mut pages = pages?.into_inner();
     let mut keys = BTreeSet::new();
     while let Some(page) = pages.message().await? {
         keys.extend(page.keys);

@@ -116,23 +116,16 @@ async fn download(
         out::note("The export was not checked, because this client-only build has no SQLite");
         return Ok(Ok(()));
     }
-    match client.store_catalog().export_store_pages(request.clone()).await {
-        // An earlier release does not stream pages.
-        Err(status) if skep_wire::is_unknown_call(&status) => {
-            download_file(client, request, directory).await?
-        }
-        pages => {
-            let mut writer = Writer::new(directory);
-            let apply = |data: Vec<u8>| writer.apply(&Segment::from_bytes(data)?);
-            receive(pages?.into_inner(), directory, apply).await?;
-            if !writer.is_consistent() {
-                return Err(CliError::new("the export is incomplete"));
-            }
-            drop(writer);
-            if let Err(error) = node_api::pack_store(directory.to_owned()).await {
-                return Ok(Err(error));
-            }
-        }
+    let pages = client.store_catalog().export_store_pages(request).await?;
+    let mut writer = Writer::new(directory);
+    let apply = |data: Vec<u8>| writer.apply(&Segment::from_bytes(data)?);
+    receive(pages.into_inner(), directory, apply).await?;
+    if !writer.is_consistent() {
+        return Err(CliError::new("the export is incomplete"));
+    }
+    drop(writer);
+    if let Err(error) = node_api::pack_store(directory.to_owned()).await {
+        return Ok(Err(error));
     }
     Ok(node_api::check_store_export(path).await)
 }

@@ -11,14 +11,9 @@ use crate::out;
 pub(super) struct Group(pb::StoreGroupInfo);
 
 impl Group {
-    /// It is empty if the managers run an earlier release.
     pub(super) async fn get(client: &Client) -> CliResult<Self> {
-        match client.store_replication().get_store_group(pb::GetStoreGroupRequest {}).await {
-            Err(status) if skep_wire::is_unknown_call(&status) => {
-                Ok(Self(pb::StoreGroupInfo::default()))
-            }
-            group => Ok(Self(group?.into_inner())),
-        }
+        let group = client.store_replication().get_store_group(pb::GetStoreGroupRequest {}).await?;
+        Ok(Self(group.into_inner()))
     }
 
     pub(super) fn holds(&self, store: &pb::StoreInfo) -> bool {

@@ -13,7 +13,6 @@ use crate::args::{Backup, SwarmInit};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
-use crate::released::is_unimplemented;
 
 /// The upload chunk size: a quarter of the message limit.
 const PIECE_BYTES: usize = 1 << 20;
@@ -147,7 +146,6 @@ pub(crate) async fn print_backup_target(client: &Client) -> CliResult<()> {
              nothing to {}, which this command did not name",
             status.target
         )),
-        Err(status) if is_unimplemented(&status) => {}
         Err(_) => out::note("warning: cannot tell if backups continue; run `skep backup status`"),
     }
     Ok(())

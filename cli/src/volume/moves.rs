@@ -12,7 +12,7 @@ use crate::args::VolumeMove;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
-use crate::released::or_empty;
+use crate::queries::empty_if_denied;
 
 const POLL: Duration = Duration::from_millis(200);
 /// How long the managers may fail to respond: enough for an election or a restart.
@@ -116,11 +116,6 @@ pub(crate) async fn current_nodes(
 /// The status of each copy that has one, by its node's ID and its name.
 pub(super) async fn statuses(client: &Client) -> CliResult<BTreeMap<(String, String), String>> {
     let (list, earlier, mut all) = (list(client).await?, earlier(client).await?, BTreeMap::new());
-    // Managers of 0.6.0 know only these.
-    for old in list.old_copies.iter().filter(|_| earlier.is_empty()) {
-        let status = format!("old copy; the data is on {}", hostname(&list, &old.successor));
-        all.insert((old.node.clone(), old.volume.clone()), status);
-    }
     all.extend(earlier.into_iter().map(|it| ((it.node, it.volume), it.status)));
     for one in list.moves {
         let keys = one.volumes.into_iter().map(|name| (one.from.clone(), name));
@@ -129,14 +124,16 @@ pub(super) async fn statuses(client: &Client) -> CliResult<BTreeMap<(String, Str
     Ok(all)
 }
 
-/// Empty for managers of an earlier release, and for a credential of one stack.
+/// Empty for a credential of one stack.
 async fn list(client: &Client) -> CliResult<pb::VolumeMoveList> {
-    or_empty(client.volume_moves().list_volume_moves(pb::ListVolumeMovesRequest::default()).await)
+    empty_if_denied(
+        client.volume_moves().list_volume_moves(pb::ListVolumeMovesRequest::default()).await,
+    )
 }
 
 async fn earlier(client: &Client) -> CliResult<Vec<pb::EarlierCopy>> {
     let request = pb::ListEarlierCopiesRequest::default();
-    Ok(or_empty(client.volume_moves().list_earlier_copies(request).await)?.copies)
+    Ok(empty_if_denied(client.volume_moves().list_earlier_copies(request).await)?.copies)
 }
 
 fn hostname<'a>(list: &'a pb::VolumeMoveList, node: &'a str) -> &'a str {

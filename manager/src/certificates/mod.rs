@@ -14,9 +14,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use skep_api::{Error, Result, Time};
-use skep_manager_core::calendar::CALENDAR_LEVEL;
 use skep_manager_core::certificates::{admit_route_secrets, date, inputs, install, plan};
-use skep_manager_core::{Change, RECORDS_LEVEL, View};
+use skep_manager_core::{Change, View};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -59,11 +58,9 @@ pub(crate) fn admit(
     })
 }
 
-/// Swarm time in seconds. Without a recorded calendar it stands for the date too, and must not lag.
+/// Swarm time in seconds.
 pub(crate) fn now(group: &Group) -> u64 {
-    let reader = group.reader();
-    let has_calendar = reader.view().level() >= CALENDAR_LEVEL;
-    seconds(if has_calendar { reader.clock.now() } else { reader.expiry_time() })
+    seconds(group.reader().clock.now())
 }
 
 struct Issuer {
@@ -77,7 +74,7 @@ impl Issuer {
         let mut moved = self.group.reader().watch();
         loop {
             let view = moved.borrow_and_update().view.clone();
-            let seen = (view.level(), inputs(&view));
+            let seen = inputs(&view);
             let wait = self.pass(view).await.unwrap_or_else(|error| {
                 tracing::debug!(%error, "cannot update route certificates; retrying");
                 RETRY
@@ -85,7 +82,7 @@ impl Issuer {
             let changed = async {
                 while moved.changed().await.is_ok() {
                     let (view, began) = (moved.borrow_and_update().view.clone(), Instant::now());
-                    if (view.level(), inputs(&view)) != seen {
+                    if inputs(&view) != seen {
                         return;
                     }
                     // Most writes concern tasks. Checking them takes a small share of a core.
@@ -102,9 +99,6 @@ impl Issuer {
 
     /// Performs one plan, and returns the time until the next is due.
     async fn pass(&mut self, view: View) -> Result<Duration> {
-        if view.level() < RECORDS_LEVEL {
-            return Ok(SLEEP_MAX);
-        }
         let (now, ordering, settings) = (now(&self.group), self.ordering.clone(), view.settings());
         let has_routes = view.routed_services().next().is_some()
             || !settings.web_ui.host.is_empty()

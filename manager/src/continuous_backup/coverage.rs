@@ -7,8 +7,6 @@
 //! | a store | its newest snapshot began after the request, or its node has uploaded the commit that was its last after the request |
 //! | the state | its newest snapshot began after the request and knows all other items, and the target was read back |
 //! | data that a node may not have reported yet | the node has since listed its data without it |
-//!
-//! A node of release 0.3.0 reports no commits, so a request makes it upload new snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -81,7 +81,7 @@ impl Backups {
             }
             let key = (data.subject.clone(), Some(node));
             known.declared.pending.insert(key, data.provenance.clone());
-            let bases = known.bases(&view, &data.subject, &data.owner);
+            let bases = known.bases(&data.subject, &data.owner);
             verdict.bases = bases.into_iter().map(Snapshot::generation).collect();
             data.head(&view, &known, &session.set)
         };

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use skep_api::levels::BACKUP_CREDENTIALS_LEVEL;
 use skep_api::{Digest, Error, Result};
 use skep_backup::layout::{self, Blob, Owner, Subject};
 use skep_backup::{Checksum, Encryptor, ObjectWriter, StateHeader, StateImage};
@@ -231,8 +230,7 @@ fn describe(view: &View) -> Result<StateHeader> {
     let mut header = StateHeader::default();
     header.earlier_sets.clone_from(&BackupSettings::of(view).ok_or_else(disabled)?.earlier_sets);
     header.tenants = view.tenants().map(|tenant| tenant.id.clone()).collect();
-    header.credentials =
-        (view.level() >= BACKUP_CREDENTIALS_LEVEL).then(|| backup::credentials(view));
+    header.credentials = Some(backup::credentials(view));
     header.stores = StoreName::all(view).map(|(name, _)| name.to_string()).collect();
     for node in view.nodes() {
         let volumes = backup::chosen_volumes(view, node);

@@ -289,8 +289,6 @@ impl Backups {
             let position = positions.get(index).copied().unwrap_or(0);
             let newest =
                 continued(session, &view, node, &store.store, &store.generation, position).ok();
-            let newest = newest
-                .filter(|it| covered.is_some() || !session.is_outdated(it, settings.last_flush()));
             let mut known = session.known.lock();
             let progress = known.stores.entry(id).or_default();
             progress.error = printable(&store.error);

@@ -11,7 +11,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::levels::VOLUME_BASES_LEVEL;
 use skep_api::{CollectMap, Digest, Error, ErrorKind, Id, Node, Result, Time, excerpt};
 use skep_backup::layout::{Owner, Snapshot, Subject};
 use skep_backup::volume::{CHAIN_MAX, Flaws};
@@ -71,7 +70,7 @@ impl Backups {
         let host = view.node(node).map(|node| node.description.hostname.clone());
         (snapshot.owner, snapshot.host) = (owner, host.unwrap_or_default());
         let mut known = session.known.lock();
-        let bases = known.bases(&view, &snapshot.subject, &snapshot.owner).into_iter();
+        let bases = known.bases(&snapshot.subject, &snapshot.owner).into_iter();
         let base = bases.take(CHAIN_MAX - 1).find(|it| it.generation() == header.generation);
         snapshot.base = base.map(|it| it.ordinal);
         let undo = known.volumes.replacing.get(&key).filter(|_| is_undo);
@@ -130,15 +129,14 @@ impl Backups {
         Ok(is_same)
     }
 
-    /// Precedes the restore of a volume; `None` if the swarm or the node cannot save its files.
+    /// Precedes the restore of a volume; `None` if backups are disabled.
     pub(crate) async fn replace_volume(
         &self,
         key: Key,
         undo: Option<Time>,
     ) -> Result<Option<Replacing>> {
         let view = self.view();
-        let level = view.node(key.1).map_or(0, |node| node.description.level).min(view.level());
-        if level < VOLUME_BASES_LEVEL || BackupSettings::active(&view).is_none() {
+        if BackupSettings::active(&view).is_none() {
             return Ok(None);
         }
         let session = self.session().await.map_err(|error| {
@@ -170,7 +168,7 @@ impl Backups {
         loop {
             moved.borrow_and_update();
             let view = self.view();
-            if view.level() >= VOLUME_BASES_LEVEL && BackupSettings::active(&view).is_some() {
+            if BackupSettings::active(&view).is_some() {
                 let inputs = Some(backup::state_inputs(&view));
                 if std::mem::replace(&mut seen, inputs) != seen {
                     session.note_volumes(&view);
@@ -267,9 +265,9 @@ impl Session {
 }
 
 impl Known {
-    /// The snapshots on which a volume's next one may build. An earlier release would delete them.
-    pub(super) fn bases(&self, view: &View, volume: &Subject, owner: &Owner) -> Vec<&Snapshot> {
-        match view.level() >= VOLUME_BASES_LEVEL && matches!(volume, Subject::Volume(..)) {
+    /// The snapshots on which a volume's next one may build.
+    pub(super) fn bases(&self, volume: &Subject, owner: &Owner) -> Vec<&Snapshot> {
+        match matches!(volume, Subject::Volume(..)) {
             true => self.manifest.usable_bases(&self.catalog, volume, owner),
             false => Vec::new(),
         }

@@ -1,7 +1,6 @@
 //! The service for the branches, flaws and restore checks of backups, and for saving single items.
 
-use skep_api::levels::VOLUME_BASES_LEVEL;
-use skep_api::{Error, ErrorKind, Result};
+use skep_api::Result;
 use skep_manager_core::backup::BackupSettings;
 use skep_wire::{pb, to_status};
 use tonic::Request;
@@ -28,11 +27,6 @@ impl BackupService {
     async fn save(&self, request: pb::SaveDataRequest) -> Result<pb::SaveProgress> {
         let view = self.control.view();
         BackupSettings::active(&view).ok_or_else(disabled)?;
-        if view.level() < VOLUME_BASES_LEVEL {
-            let message =
-                format!("a backup of single items needs feature level {VOLUME_BASES_LEVEL}");
-            return Err(Error::new(ErrorKind::FailedPrecondition, message));
-        }
         let mut progress = self.backups.unsaved(&request).await?;
         if request.requested_ns == 0 && !progress.pending.is_empty() {
             let date = self.control.0.group.reader().date();
@@ -55,8 +49,7 @@ impl pb::backup_lineage_server::BackupLineage for BackupService {
     ) -> RpcResult<pb::OriginVerdict> {
         let node = crate::logs::node(&request).map_err(|error| to_status(&error))?;
         let verdict = Box::pin(self.backups.declare(node, request.into_inner())).await;
-        // To a node, a denial means a released manager, to which it uploads without a verdict.
-        answer(verdict.map_err(|error| Error { kind: ErrorKind::Unavailable, ..error }))
+        answer(verdict)
     }
 
     async fn report_flaws(
@@ -65,7 +58,6 @@ impl pb::backup_lineage_server::BackupLineage for BackupService {
     ) -> RpcResult<pb::ReportFlawsResponse> {
         let node = crate::logs::node(&request).map_err(|error| to_status(&error))?;
         let noted = self.backups.note_flaws(node, request.into_inner()).await;
-        let noted = noted.map_err(|error| Error { kind: ErrorKind::Unavailable, ..error });
         answer(noted.map(|()| pb::ReportFlawsResponse::default()))
     }
 

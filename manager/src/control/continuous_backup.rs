@@ -464,8 +464,7 @@ fn destination(
     if intent == VolumeIntent::Rebuild {
         return backup::volume_destination(view, node, name);
     }
-    let description = &view.find_node(&node.to_string())?.description;
-    intent.check(&description.hostname, description.level)?;
+    view.find_node(&node.to_string())?;
     let mut grant = skep_api::StorageGrant {
         replaces_files: intent == VolumeIntent::Replace,
         ..Default::default()

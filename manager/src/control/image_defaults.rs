@@ -1,6 +1,5 @@
 //! Reads the `HEALTHCHECK` and `VOLUME` of a service's image into its new version.
 
-use skep_api::levels::VOLUME_FILL_LEVEL;
 use skep_api::{Service, ServiceSpec, excerpt};
 use skep_manager_core::ImageDefaults;
 
@@ -62,7 +61,6 @@ impl Inner {
         if config.volumes().len() > VOLUMES_MAX {
             reasons.push(format!("VOLUME paths after the first {VOLUMES_MAX} do not apply"));
         }
-        let can_fill = self.group.reader().view().level() >= VOLUME_FILL_LEVEL;
         for path in config.volumes().iter().take(VOLUMES_MAX) {
             let mut targets = spec.task.component.mounts.iter().map(|mount| &mount.target);
             if targets.any(|target| target.trim_end_matches('/') == path.trim_end_matches('/')) {
@@ -70,7 +68,7 @@ impl Inner {
             }
             match self.content_at(&image, path.clone()).await {
                 Ok(Content::Empty) => defaults.volumes.push(path.clone()),
-                Ok(Content::Copied) if can_fill => {
+                Ok(Content::Copied) => {
                     defaults.volumes.push(path.clone());
                     defaults.fills_volumes = true;
                 }

@@ -4,7 +4,6 @@
 //! removed service. Its ID is `STACK/SERVICE`, which `GetProject` accepts.
 
 use skep_api::capability::{INTERPRETERS, STATIC_SITES};
-use skep_api::levels::REVISIONS_LEVEL;
 use skep_api::{
     Error, Provenance, Result, RevisionOrigin, STACK_LABEL, Service, ServiceSpec, Tenant, Time,
     excerpt,
@@ -181,9 +180,8 @@ impl Inner {
         let service = self.view().find_service(name)?.clone();
         let (view, mut response) =
             (self.group.reader().view(), pb::ListVersionsResponse::default());
-        let history = history_of(&view, &service).filter(|_| view.level() >= REVISIONS_LEVEL);
-        let Some(history) = history else {
-            let why = "Saves are kept only for a stack's services, once all managers are upgraded.";
+        let Some(history) = history_of(&view, &service) else {
+            let why = "Saves are kept only for a stack's services.";
             why.clone_into(&mut response.retention);
             return Ok(response);
         };

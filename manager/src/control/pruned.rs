@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;
 use skep_api::{Error, Result, STACK_LABEL, Service, Time};
-use skep_manager_core::{Change, ENTRY_BYTES_MAX, Key, PrunedService, RECORDS_LEVEL, View};
+use skep_manager_core::{Change, ENTRY_BYTES_MAX, Key, PrunedService, View};
 use skep_wire::pb;
 
 use crate::Manager;
@@ -57,7 +57,7 @@ fn images(view: &View) -> Vec<String> {
 /// Adds a record for each service that `changes` remove from `stack`. Removes the oldest records,
 /// and those of stacks that Docker's client has removed object by object. `view` is the caller's.
 pub(super) fn record(view: &View, stack: &str, changes: &mut Vec<Change>) {
-    if view.level() < RECORDS_LEVEL || changes.is_empty() {
+    if changes.is_empty() {
         return;
     }
     let removed = changes.iter().filter_map(|change| match change {

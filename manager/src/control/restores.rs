@@ -1,6 +1,5 @@
 //! The service for the restore of a stack. [`restore`] has its steps.
 
-use skep_api::levels::STACK_RESTORE_LEVEL;
 use skep_api::{Error, IdGen, Result, Time, excerpt};
 use skep_manager_core::backup::BackupSettings;
 use skep_manager_core::backup::restore::{self, Order, RestoredData, StackRestore};
@@ -117,7 +116,6 @@ impl pb::restores_server::Restores for BackupService {
 
 fn status(view: &View, stack: &str, attempt: u64) -> Result<pb::RestoreStatus> {
     let mut status = pb::RestoreStatus {
-        is_supported: view.level() >= STACK_RESTORE_LEVEL,
         recipient: BackupSettings::of(view).map(|it| it.recipient.clone()).unwrap_or_default(),
         ..Default::default()
     };

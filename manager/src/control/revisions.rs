@@ -1,6 +1,5 @@
 //! The `Revisions` service.
 
-use skep_api::levels::REVISIONS_LEVEL;
 use skep_api::{
     Error, ErrorKind, IdGen, Provenance, Records, Reference, Result, ServiceSpec, excerpt,
 };
@@ -100,10 +99,7 @@ impl Inner {
         let view = self.view();
         let history = History::of(&view, stack, &pruned_in(&view));
         let entries = Vec::from_iter(history.entries());
-        let mut response = pb::ListRevisionsResponse {
-            is_stored: view.level() >= REVISIONS_LEVEL,
-            ..Default::default()
-        };
+        let mut response = pb::ListRevisionsResponse::default();
         for (index, entry) in entries.iter().enumerate() {
             let mut row = row(&history, entry, entries.get(index + 1).copied());
             row.at_ns = view.date_of_past(entry.at).as_nanos();
@@ -151,7 +147,7 @@ impl Inner {
             let provenance = history.rollback_provenance(revision, &request.revision);
             outcome = Self { provenance, ..self.clone() }.write(admit).await?;
             if is_repeated {
-                // A client of 0.5.0 confirms nothing, and could otherwise never go further back.
+                // A client that never confirms could otherwise never go further back.
                 self.confirm_rollback(stack).await?;
             }
         }

@@ -1,4 +1,4 @@
-//! The `Stacks` service. It is separate because `Control` is a released trait that others implement.
+//! The `Stacks` service.
 
 use skep_api::{Result, SpecVersion};
 use skep_manager_core::{Occasion, RollbackStep, admit_rollback_stack};

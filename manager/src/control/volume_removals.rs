@@ -17,8 +17,6 @@ impl BackupService {
         let pb::CheckVolumeRemovalRequest { name, force } = request.into_inner();
         let needs = view.needs(Resource::Volume { name: &name, node: Some(node) });
         needs.check(Removal::of(is_prune, force))?;
-        view.node(node)
-            .map_or(Ok(()), |node| crate::released::check_unmarked_prune(&needs, node))?;
         let Some(current) = view.current_copy_of(&name, node).filter(|_| is_prune) else {
             return Ok(());
         };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use prost::Message;
-use skep_api::{AssignmentItem, capability};
+use skep_api::AssignmentItem;
 use skep_manager_core::{AssignedItem, AssignmentSet};
 use skep_wire::{SecretSealer, SharedItem, pb, to_status};
 use tokio::sync::watch;
@@ -20,7 +20,6 @@ struct Sender {
     talk: SessionHandle,
     /// Absent for nodes that do not offer a key.
     secrets: Option<SecretSealer>,
-    reads_packed: bool,
     latest: watch::Receiver<Latest>,
     sent: Latest,
     sequence: u64,
@@ -34,13 +33,8 @@ pub(super) fn messages(
 ) -> skep_api::Result<Messages<Vec<Bytes>>> {
     let talk = inner.talk(request, &request.get_ref().session_id)?;
     let secrets = SecretSealer::new(&request.get_ref().secrets_key)?;
-    let view = inner.group.reader().view();
-    // Until the registration is stored, the capabilities may be those of another binary.
-    let reads_packed =
-        view.node(talk.node).is_some_and(|node| node.description.has(capability::PACKED_ITEMS))
-            && !inner.sessions.lock().is_registration_deferred(talk.node);
     let (latest, inner) = (inner.feed.assignments(talk.node), inner.clone());
-    let sender = Sender { inner, talk, secrets, reads_packed, latest, sent: None, sequence: 0 };
+    let sender = Sender { inner, talk, secrets, latest, sent: None, sequence: 0 };
     let messages = stream::try_unfold(sender, |mut sender| async move {
         let message = sender.next().await?;
         Ok(Some((message, sender)))
@@ -89,10 +83,7 @@ impl Sender {
             match (change.new, change.new.and_then(shared)) {
                 (None, _) => own.remove.push((&change.key).into()),
                 (Some(new), None) => own.set.push((&new.item).into()),
-                (_, Some(new)) if self.reads_packed => {
-                    fragments.push(new.packed(change.old.and_then(shared))?);
-                }
-                (_, Some(new)) => fragments.push(new.plain()),
+                (_, Some(new)) => fragments.push(new.packed(change.old.and_then(shared))?),
             }
         }
         if let Some(secrets) = &mut self.secrets {

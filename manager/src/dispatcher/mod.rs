@@ -373,12 +373,12 @@ impl Inner {
         Ok(pause)
     }
 
-    /// Records a node's clock skew if it has changed. Older nodes do not report their time.
+    /// Records a node's clock skew if it has changed. Zero stands for an unknown time.
     fn compare_clock(self: &Arc<Self>, node: Id<Node>, shown: u64) {
         if shown == 0 {
             return;
         }
-        let seen = Skew::between(Time::from_nanos(shown), self.group.reader().reference_date());
+        let seen = Skew::between(Time::from_nanos(shown), self.group.reader().date());
         let judged = self.sessions.lock().judge_clock(node, seen);
         let view = self.group.reader().view();
         let judged = clocks::of_manager(&view, node, judged);

@@ -80,7 +80,6 @@ pub(crate) fn changes(view: &View, node: Id<Node>, reports: &[TaskReport]) -> Re
         // The store sets these two.
         status.at = task.status.at;
         status.started_at = task.status.started_at;
-        status.has_served &= view.level() >= skep_api::levels::SERVED_LEVEL;
         if status.state >= task.status.state && status != task.status {
             changes.push(Change::TaskStatus { task: task.id, status });
         }
@@ -114,15 +113,6 @@ mod tests {
         let at = Time::from_secs(99);
         let status = TaskStatus { state, at, ..TaskStatus::default() };
         TaskReport { task: Id::from_u128(task), status, seen_at: at }
-    }
-
-    #[test]
-    fn a_report_has_no_field_above_the_swarms_level() {
-        let mut served = report(1, TaskState::Failed);
-        served.status.has_served = true;
-        let change = Change::TaskStatus { task: served.task, status: served.status.clone() };
-        assert_eq!(change.level(), 11);
-        assert_eq!(changes(&view(), Id::from_u128(1), &[served]).unwrap()[0].level(), 1);
     }
 
     #[test]

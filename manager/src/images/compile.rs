@@ -52,7 +52,7 @@ impl Blobs {
             self.repair(image, blob).await;
         }
         self.pull_for(node, image).await?;
-        // Older nodes name no component: their images have only one.
+        // An image with one component needs no name for it.
         let part = (!request.blob.is_empty()).then(|| digest(&request.blob)).transpose()?;
         let made = self.images.compile_part(&name, part, auth, &request.engine).await;
         match made {

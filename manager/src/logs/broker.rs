@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use skep_api::{
-    CollectMap, Error, ErrorKind, Id, Node, NodeState, Result, Service, Task, TaskState, capability,
+    CollectMap, Error, ErrorKind, Id, Node, NodeState, Result, Service, Task, TaskState,
 };
 use skep_manager_core::{View, mesh_places};
 use skep_wire::{LogSource, pb};
@@ -66,7 +66,7 @@ impl State {
         for node in view.nodes().filter(|node| scope.allows(node.id)) {
             match self.held.get(&node.id) {
                 Some(held) if !held.is_disjoint(&wanted.services) => nodes.extend([node.id]),
-                None if node.description.has(capability::RETAINED_LOGS) => unreported.push(node.id),
+                None => unreported.push(node.id),
                 _ => {}
             }
         }
@@ -268,7 +268,6 @@ impl Broker {
             _ => return Err(Error::invalid("you must choose at least one stream")),
         };
         if of_all.is_some() {
-            // An older node must not mistake an unknown request for one of logs.
             request.tasks.clear();
             request.services.clear();
         }

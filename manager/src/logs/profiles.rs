@@ -1,6 +1,6 @@
 //! Serves the profile of a task, as a log that its node writes for one reader.
 
-use skep_api::{Error, ErrorKind, ExternalServer, NodeState, Result, TaskState, capability};
+use skep_api::{Error, ErrorKind, ExternalServer, NodeState, Result, TaskState};
 use skep_manager_core::View;
 use skep_wire::{LogSource, pb};
 use tonic::Request;
@@ -38,10 +38,6 @@ pub(super) fn check(view: &View, id: &str) -> Result<()> {
         Some(node) if node.status.state != NodeState::Ready => {
             let name = &node.description.hostname;
             (format!("node {name} is not available"), "try again when it is ready")
-        }
-        Some(node) if !node.description.has(capability::PROFILES) => {
-            let name = &node.description.hostname;
-            (format!("node {name} runs a release without the profiler"), "upgrade that node")
         }
         Some(_) => return Ok(()),
     };

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::stream::{self, Stream};
 use futures_util::{StreamExt, future};
-use skep_api::{Error, ErrorKind, Id, Node, NodeState, Result, Service, capability};
+use skep_api::{Error, ErrorKind, Id, Node, NodeState, Result, Service};
 use skep_manager_core::View;
 use skep_wire::{LogSource, pb};
 use tonic::Request;
@@ -101,14 +101,11 @@ pub(super) fn expect_daemon_log(view: &View, nodes: &BTreeSet<Id<Node>>) -> Resu
         return Err(Error::invalid(format!("specify exactly one node, got {}", nodes.len())));
     };
     let node = view.node(*id).ok_or_else(|| Error::not_found(format!("node {id} not found")))?;
-    let (problem, fix) = if node.status.state != NodeState::Ready {
-        ("is not available, and only it has its log", "try again when it is ready")
-    } else if !node.description.has(capability::RETAINED_LOGS) {
-        ("runs a release that cannot send its log", "upgrade it")
-    } else {
+    if node.status.state == NodeState::Ready {
         return Ok(());
-    };
-    let text = format!("node {} {problem}", node.description.hostname);
+    }
+    let text =
+        format!("node {} is not available, and only it has its log", node.description.hostname);
     Err(Error::new(ErrorKind::FailedPrecondition, text)
-        .hint(format!("{fix}, or run `journalctl -u skep` there")))
+        .hint("try again when it is ready, or run `journalctl -u skep` there"))
 }

@@ -18,6 +18,7 @@ use super::{
     Manager, ManagerConfig, found, has_data, io_error, keep, new_member, prepare, seeded,
     start_error,
 };
+use crate::FEATURE_LEVEL;
 use crate::keys::{KeyError, KeyRing};
 use crate::lock::wait_until_encrypted;
 use crate::raft::StartMode;
@@ -81,8 +82,8 @@ impl Manager {
     /// Asks the leader for membership, and waits until the swarm's state arrives.
     async fn ask_to_join(&self, member: pb::Member, remote: &str, mut retries: u32) -> Result<()> {
         let mut client = RaftMembershipClient::new(self.group.member.links.to(remote));
-        let level = self.group.member.level;
-        let request = pb::JoinRequest { raft_id: member.id, addr: member.addr, level };
+        let request =
+            pb::JoinRequest { raft_id: member.id, addr: member.addr, level: FEATURE_LEVEL };
         let slow = || {
             Error::new(
                 ErrorKind::Unavailable,
@@ -123,6 +124,6 @@ fn resume(config: &ManagerConfig, addr: &str) -> Result<Option<(Db, KeyRing, pb:
     Ok(ring.and_then(|ring| {
         let db = Db::open(&config.dir.join(JOINING_FILE), ring.cipher()).ok()?;
         let member: pb::Member = db.get(record::SELF).ok()??;
-        (member.addr == addr && db.level() <= config.level).then_some((db, ring, member))
+        (member.addr == addr && db.level() <= FEATURE_LEVEL).then_some((db, ring, member))
     }))
 }

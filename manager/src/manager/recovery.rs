@@ -12,7 +12,7 @@ use skep_manager_core::backup::{
     BackupSettings, fork, lose_nodes, lose_unlisted_store, revoke_again, start_rebuild,
 };
 use skep_manager_core::problems::Webhook;
-use skep_manager_core::{Change, Object, View};
+use skep_manager_core::{Change, FEATURE_LEVEL, Object, View};
 
 use super::{
     Founded, Genesis, Manager, ManagerConfig, first_node, found, io_error, keep, new_member,
@@ -133,8 +133,9 @@ impl Founded {
     /// Raises the feature level to that of this manager, which is now the only one. The reconciler
     /// would do so too late for the survey of the stores, which needs the level in an earlier entry.
     fn own_level(&self) -> Vec<Change> {
-        let level = self.group.member.level;
-        Vec::from_iter((level > self.view().level()).then_some(Change::Level(level)))
+        Vec::from_iter(
+            (FEATURE_LEVEL > self.view().level()).then_some(Change::Level(FEATURE_LEVEL)),
+        )
     }
 
     /// Writes before the manager serves any request. After a failure, the group is stopped.

@@ -11,11 +11,11 @@ use tokio::time::Instant;
 
 use super::links::Links;
 use super::propose::ROUTINE_FREE_MIN;
+use crate::FEATURE_LEVEL;
 use crate::level::too_old;
 use crate::storage::{LogPosition, LogStore, Space, Types};
 
-/// The metadata of a ping's response that names a fault of the responder's disk. Releases up to
-/// 0.2.0 ignore it.
+/// The metadata of a ping's response that names a fault of the responder's disk.
 pub(super) const DISK_FAULT: &str = "skep-disk";
 
 /// The shell of the managers' group.
@@ -27,8 +27,6 @@ pub(crate) struct Member {
     pub(crate) id: u64,
     /// The node that it runs on.
     pub(crate) node: Id<Node>,
-    /// The highest feature level that it supports.
-    pub(crate) level: u32,
     pub(crate) links: Arc<Links>,
     pub(crate) shell: Arc<Shell>,
 }
@@ -41,10 +39,10 @@ impl Member {
 
     /// Stops participating if the group uses a feature level that this version does not support.
     pub(crate) fn check_level(&self, needed: u32) -> Result<()> {
-        if needed <= self.level {
+        if needed <= FEATURE_LEVEL {
             return Ok(());
         }
-        let error = too_old(needed, self.level);
+        let error = too_old(needed, FEATURE_LEVEL);
         self.shell.stop_participating(error.clone());
         Err(error)
     }

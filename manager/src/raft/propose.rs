@@ -40,14 +40,6 @@ pub(crate) enum ProposeError {
         /// Its size.
         bytes: usize,
     },
-    /// Some manager's version could not read it.
-    #[error("this change requires feature level {needed}, but the swarm has {has}")]
-    Level {
-        /// The feature level that it needs.
-        needed: u32,
-        /// The swarm's feature level.
-        has: u32,
-    },
     /// This manager is not the leader, or has no quorum. Nothing was written.
     #[error("{NO_LEADER}")]
     NoLeader,
@@ -85,21 +77,21 @@ impl From<ProposeError> for Error {
             ProposeError::Refused(reason) => refused(&reason),
             ProposeError::Record(_) => Self::invalid(message).hint("nothing was changed"),
             ProposeError::TooLarge { .. } => Self::invalid(message),
-            ProposeError::Level { .. } => Self::new(ErrorKind::FailedPrecondition, message).hint(
-                "the level rises automatically once all managers run the new version: `skep node ls` \
-                 shows their versions",
-            ),
             ProposeError::NoLeader => no_leader(),
             ProposeError::NoSpace { .. } => Self::new(ErrorKind::Unavailable, message)
                 .hint("nothing was changed; free space with `skep image rm` or `skep volume rm`"),
-            ProposeError::Transferring => Self::new(ErrorKind::Unavailable, message)
-                .hint("nothing was changed: try again"),
+            ProposeError::Transferring => {
+                Self::new(ErrorKind::Unavailable, message).hint("nothing was changed: try again")
+            }
             ProposeError::Unknown => Self::new(ErrorKind::Unavailable, message)
                 .hint("check whether it was applied before you retry"),
             ProposeError::Disk(disk) => Self::new(ErrorKind::Unavailable, message)
                 .hint(format!("nothing was changed; {}", disk.fault.remedy())),
             ProposeError::UnknownAfterFault(disk) => Self::new(ErrorKind::Unavailable, message)
-                .hint(format!("check whether it was applied before you retry; {}", disk.fault.remedy())),
+                .hint(format!(
+                    "check whether it was applied before you retry; {}",
+                    disk.fault.remedy()
+                )),
             ProposeError::Stopped(_) => Self::new(ErrorKind::Unavailable, message)
                 .hint("see the manager's log; its disk may be full or damaged"),
         }
@@ -145,7 +137,6 @@ impl Group {
     /// Commits the changes and returns the last entry's index. Changes that exceed one entry are
     /// split in order, and an earlier entry stays committed if a later one is rejected.
     pub(crate) async fn propose(&self, changes: Vec<Change>) -> Result<u64, ProposeError> {
-        check_level(&changes, self.reader.view().level())?;
         let mut index = self.reader.index();
         let batches = split(changes)?;
         // Checked for all entries at once, so that a full disk does not leave half a stack.
@@ -259,9 +250,8 @@ impl Group {
         })
     }
 
-    /// Refuses what [`Self::propose`] would refuse for its size or feature level.
+    /// Refuses what [`Self::propose`] would refuse for its size.
     pub(crate) fn check_proposal(&self, changes: Vec<Change>) -> Result<(), ProposeError> {
-        check_level(&changes, self.reader.view().level())?;
         split(changes).map(drop)
     }
 
@@ -294,16 +284,6 @@ impl Group {
             // Raft stopped while it held the entry.
             | Err(_) => Err(self.unknown()),
         }
-    }
-}
-
-/// Rejects changes that an older manager could not read. Raising the level is exempt, because that
-/// follows from the versions of all managers.
-fn check_level(changes: &[Change], has: u32) -> Result<(), ProposeError> {
-    let others = changes.iter().filter(|change| !matches!(change, Change::Level(_)));
-    match others.map(Change::level).max() {
-        Some(needed) if needed > has => Err(ProposeError::Level { needed, has }),
-        _ => Ok(()),
     }
 }
 
@@ -394,14 +374,6 @@ mod tests {
             assert!(entry.encoded_len() <= ENTRY_BYTES_MAX + 16);
         }
         assert!(split(Vec::new()).is_ok_and(|lists| lists.is_empty()));
-    }
-
-    #[test]
-    fn a_change_above_the_feature_level_is_rejected() {
-        let changes = [config(1), Change::Level(9)];
-        assert!(check_level(&changes, 1).is_ok(), "a raise is no use of the level");
-        let refused = check_level(&changes, 0).map_err(Error::from).expect_err("refused");
-        assert_eq!(refused.message, "this change requires feature level 1, but the swarm has 0");
     }
 
     #[test]

@@ -55,7 +55,7 @@ struct Storage {
 }
 
 impl Group {
-    /// Starts the member in `db`. `node` is its node and its highest supported feature level.
+    /// Starts the member in `db`.
     ///
     /// The only member of a group is the leader when this returns, and has applied its whole log.
     /// Other existing members participate once their peers have confirmed that the disk was not
@@ -66,7 +66,7 @@ impl Group {
         db: Arc<Db>,
         reader: Arc<StoreReader>,
         dir: PathBuf,
-        node: (Id<Node>, u32),
+        node: Id<Node>,
         links: Links,
         mode: StartMode,
     ) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
@@ -77,7 +77,7 @@ impl Group {
         db: Arc<Db>,
         reader: Arc<StoreReader>,
         dir: PathBuf,
-        (node, level): (Id<Node>, u32),
+        node: Id<Node>,
         links: Links,
         mode: StartMode,
     ) -> Result<Arc<Self>, StartError> {
@@ -94,7 +94,7 @@ impl Group {
             ManagerHost { links: links.clone(), log: log.position(), space: db.space().clone() };
         let shell = Arc::new(Shell::new(&member, observed, db.space().monitor().clone(), host));
         let group = Arc::new(Self {
-            member: Arc::new(Member { id: member.id, node, level, links, shell }),
+            member: Arc::new(Member { id: member.id, node, links, shell }),
             reader,
             dir,
             db: Arc::downgrade(&db),

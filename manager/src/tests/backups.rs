@@ -58,19 +58,15 @@ async fn a_request_is_covered_only_by_a_later_snapshot_or_a_confirmed_commit() {
     let store = place(1).await;
     let header = pb::BackupUpload { store: store.clone(), last: true, ..Default::default() };
     // Says that no write is pending, and returns whether the generation is void.
-    let report = async |generation: &String, covered: Option<u64>| {
+    let report = async |generation: &String, covered: u64| {
         let (store, generation) = (store.clone(), generation.clone());
         let stores = vec![pb::StoreBackupProgress { store, generation, ..Default::default() }];
         let report = Some(pb::BackupReport { stores, ..Default::default() });
-        let report = pb::CoverageReport {
-            report,
-            covered_ns: Vec::from_iter(covered),
-            ..Default::default()
-        };
+        let report = pb::CoverageReport { report, covered_ns: vec![covered], ..Default::default() };
         !backups.report(node(), report).await.unwrap().orders.unwrap().void_generations.is_empty()
     };
     let mut earlier = request(1).await;
-    let mut generation = upload(&world, node(), header.clone()).await.unwrap();
+    let generation = upload(&world, node(), header).await.unwrap();
     assert!(backups.has_inherited_request());
 
     // The clock was far behind, far ahead, and behind again.
@@ -78,16 +74,10 @@ async fn a_request_is_covered_only_by_a_later_snapshot_or_a_confirmed_commit() {
         let first = request(date).await;
         assert!(!backups.has_inherited_request());
         for unconfirmed in [earlier, first + 1] {
-            assert!(!report(&generation, Some(unconfirmed)).await && !covers(first));
+            assert!(!report(&generation, unconfirmed).await && !covers(first));
         }
-        assert!(!report(&generation, Some(first)).await && covers(first));
-
-        // A node of release 0.3.0 confirms nothing.
-        let second = request(date).await;
-        assert!(report(&generation, None).await && covers(first) && !covers(second));
-        generation = upload(&world, node(), header.clone()).await.unwrap();
-        assert!(!report(&generation, None).await && covers(second));
-        earlier = second;
+        assert!(!report(&generation, first).await && covers(first));
+        earlier = first;
     }
     place(2).await;
     assert!(!covers(earlier), "the store was moved or replaced");

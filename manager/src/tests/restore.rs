@@ -1,6 +1,7 @@
 //! Restoring a backup, and managers that are too old for their swarm.
 
-use skep_manager_core::FEATURE_LEVEL;
+use prost::Message;
+use skep_manager_core::{Change, FEATURE_LEVEL};
 use skep_wire::from_status;
 
 use super::*;
@@ -32,7 +33,7 @@ async fn a_backup_is_a_swarm_again_with_its_authority_and_continues_from_there()
     world.manager.shutdown().await;
 
     let dir = tempfile::tempdir().expect("a directory");
-    let open = |file| Backup::open(std::io::Cursor::new(file), &key, FEATURE_LEVEL);
+    let open = |file| Backup::open(std::io::Cursor::new(file), &key);
     let opened = open(file).await.expect("opens");
     assert!(open(again).await.is_ok());
     let genesis = Genesis { advertise_addr: "192.0.2.9:2377".to_owned(), ..Genesis::default() };
@@ -56,26 +57,21 @@ async fn a_backup_is_a_swarm_again_with_its_authority_and_continues_from_there()
 
 #[tokio::test]
 async fn the_backup_of_an_earlier_release_makes_new_stores_wait_for_absent_nodes() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let released = ManagerConfig { level: 4, ..config(dir.path()) };
-    let description = NodeDescription { level: 4, ..description() };
-    let genesis = Genesis { description, ..Genesis::default() };
-    let manager = Manager::bootstrap(released, genesis).await.expect("founded");
-    let world = World { channel: serve(&manager, node()), manager, dir };
+    let world = World::new().await;
     let own = world.manager.view().node(node()).expect("its node").clone();
     let mut absent = Node { id: Id::from_u128(8), seat: None, ..own };
     absent.role = NodeRole::Worker;
     absent.spec.role = NodeRole::Worker;
     absent.description.hostname = "absent".to_owned();
-    let joined = skep_manager_core::Change::Create(skep_manager_core::Object::Node(absent));
+    let joined = Change::Create(skep_manager_core::Object::Node(absent));
     world.manager.group.propose(vec![joined]).await.expect("written");
     let (file, key) = backup(&world, "").await;
     world.manager.shutdown().await;
 
     let dir = tempfile::tempdir().expect("a directory");
-    let opened =
-        Backup::open(std::io::Cursor::new(file), &key, FEATURE_LEVEL).await.expect("opens");
-    assert_eq!(opened.view.level(), 4);
+    let mut opened = Backup::open(std::io::Cursor::new(file), &key).await.expect("opens");
+    let state = pb::Snapshot::decode(opened.snapshot.as_slice()).expect("a snapshot");
+    *opened.snapshot = pb::Snapshot { level: 4, ..state }.encode_to_vec();
     let restored = Manager::restore(config(dir.path()), opened, Genesis::default());
     let manager = restored.await.expect("restored");
     let store = skep_manager_core::StoreName::parse("shop/default").expect("a name");
@@ -85,23 +81,17 @@ async fn the_backup_of_an_earlier_release_makes_new_stores_wait_for_absent_nodes
 }
 
 #[tokio::test]
-async fn a_manager_that_is_too_old_for_its_data_says_what_it_needs() {
-    let newer = |dir: &Path| ManagerConfig { level: FEATURE_LEVEL + 1, ..config(dir) };
-    let dir = tempfile::tempdir().expect("a directory");
-    let description = NodeDescription { level: FEATURE_LEVEL + 1, ..description() };
-    let genesis = Genesis { description, ..Genesis::default() };
-    let manager = Manager::bootstrap(newer(dir.path()), genesis).await.expect("founded");
-    let raised = async {
-        while manager.view().level() <= FEATURE_LEVEL {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(LIMIT, raised).await.expect("it knows more alone");
+async fn a_manager_refuses_the_data_and_the_peers_of_a_later_feature_level() {
+    let (World { manager, dir, .. }, later) = (World::new().await, FEATURE_LEVEL + 1);
+    manager.group.propose(vec![Change::Level(later)]).await.expect("written");
+    let join = pb::JoinRequest { raft_id: 2, addr: "192.0.2.9:2377".into(), level: FEATURE_LEVEL };
+    let joining = manager.group.add_member(node(), join).await.expect_err("refused");
+    let following = manager.group.member.check_level(later).expect_err("refused");
     manager.shutdown().await;
-    let refused = Manager::open(config(dir.path())).await.err().expect("refused");
-    assert_eq!(refused.kind, ErrorKind::FailedPrecondition);
-    let needs = format!("feature level {}, and this version", FEATURE_LEVEL + 1);
-    assert!(refused.message.contains(&needs), "{refused}");
-    let manager = Manager::open(newer(dir.path())).await.expect("nothing was harmed");
-    manager.shutdown().await;
+    let opening = Manager::open(config(dir.path())).await.err().expect("refused");
+    for refused in [joining, following, opening] {
+        assert_eq!(refused.kind, ErrorKind::FailedPrecondition);
+        let needs = format!("feature level {later}, and this version");
+        assert!(refused.message.contains(&needs), "{refused}");
+    }
 }

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 use skep_api::{Healthcheck, Mode, NetworkAttachment, PortConfig, SwarmSettings};
-use skep_manager_core::{FEATURE_LEVEL, Object, RECORDS_LEVEL};
+use skep_manager_core::{FEATURE_LEVEL, Object};
 use skep_wire::pb::stacks_client::StacksClient;
 
 use super::*;
@@ -122,7 +122,6 @@ async fn pruned(world: &World) -> BTreeMap<String, pb::Service> {
 #[tokio::test]
 async fn the_last_pruned_services_are_kept_until_their_stack_is_removed() {
     let world = World::new().await;
-    world.wait_for("records", |view| view.level() >= RECORDS_LEVEL).await;
     let auth = Some(SecretBytes::new(b"credentials".to_vec()));
     for n in 0..8 {
         let mut spec = spec(&format!("s_{n}"), 0);

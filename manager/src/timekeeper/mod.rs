@@ -15,7 +15,7 @@ use std::time::Duration;
 use skep_api::{Node, NodeState, Skew, Time};
 use skep_manager_core::View;
 use skep_manager_core::calendar::{
-    CALENDAR_LEVEL, SKEW_MAX, STEP_MIN, SwarmClock, disputed_by_workers, follow, is_set,
+    SKEW_MAX, STEP_MIN, SwarmClock, disputed_by_workers, follow, is_set,
 };
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -87,11 +87,6 @@ impl StoreReader {
         }
     }
 
-    /// The date with which nodes' clocks are compared.
-    pub(crate) fn reference_date(&self) -> Time {
-        if self.view().level() < CALENDAR_LEVEL { self.clock.wall() } else { self.date() }
-    }
-
     /// A date such that anything dated at or before it is older than `delay`, both by the calendar
     /// and in elapsed time. It is `None` while the clock is in doubt. For the leader.
     pub(crate) fn deletion_cutoff(&self, delay: Duration) -> Option<Time> {
@@ -144,16 +139,7 @@ impl Manager {
     /// The warning for users while the swarm's time and the calendar differ.
     pub fn clock_warning(&self) -> Option<String> {
         let reader = self.group.reader();
-        let view = reader.view();
-        if view.level() >= CALENDAR_LEVEL {
-            return view.calendar_warning(reader.clock.now());
-        }
-        let differs = reader.deviation().size() > SKEW_MAX && self.leads();
-        differs.then(|| {
-        "the swarm's time differs from this manager's clock; schedules follow the calendar once all \
-         managers are upgraded"
-            .to_owned()
-    })
+        reader.view().calendar_warning(reader.clock.now())
     }
 
     /// The latest date at which this manager has reason to validate node certificates. It is known while
@@ -161,8 +147,7 @@ impl Manager {
     pub fn certificate_date(&self) -> Option<Time> {
         let reader = self.group.reader();
         let view = reader.view();
-        let is_known = view.level() >= CALENDAR_LEVEL
-            && self.group.leadership().leader.is_some()
+        let is_known = self.group.leadership().leader.is_some()
             && is_set(reader.clock.wall())
             && reader.deviation().size() <= SKEW_MAX;
         is_known.then(|| view.certificate_date(reader.clock.now()))
@@ -181,14 +166,7 @@ pub(crate) async fn check(group: &Group) {
     if is_right {
         state.clock = SwarmClock::Current;
     }
-    if view.level() < CALENDAR_LEVEL {
-        // Earlier releases read the clock once, and use it if it is ahead.
-        if leadership.own_term.is_some() && state.clock == SwarmClock::Resumed {
-            reader.clock.saw(reader.clock.wall());
-            state.clock = SwarmClock::Current;
-        }
-        timekeeper.trust_own_clock(true);
-    } else if leadership.own_term.is_none() {
+    if leadership.own_term.is_none() {
         let is_contradicted = view.node(group.member.node).is_some_and(is_off);
         timekeeper.trust_own_clock(leadership.leader.is_none() && !is_contradicted);
         timekeeper.has_majority.store(false, Ordering::Relaxed);

@@ -17,9 +17,7 @@ use skep_api::{
     WorkloadKind,
 };
 use skep_images::{ImageStore, ImagesConfig};
-use skep_manager::{
-    Dial, FEATURE_LEVEL, Genesis, Manager, ManagerConfig, ResolveImage, ResolvedImage,
-};
+use skep_manager::{Dial, Genesis, Manager, ManagerConfig, ResolveImage, ResolvedImage};
 use skep_page::{Door, Guest, Place, Transport};
 use skep_wire::pb::assignment_item::Item;
 use skep_wire::pb::ca_client::CaClient;
@@ -237,7 +235,6 @@ fn config(directory: &TempDir) -> ManagerConfig {
         images: Arc::new(Images),
         dial: Arc::new(NoPeers),
         unlock_key: None,
-        level: FEATURE_LEVEL,
     }
 }
 

@@ -56,8 +56,6 @@ pub struct NodeConfig {
     pub seal_key_file: Option<PathBuf>,
     /// The disk space for images and compiled code, above which unused ones are removed.
     pub image_cache_max: Bytes,
-    /// Its highest supported feature level: [`Self::FEATURE_LEVEL`], except in upgrade tests.
-    pub feature_level: u32,
     /// The TCP ports of this machine that tasks may connect to.
     pub allow_host_ports: Vec<u16>,
     /// The serial ports that tasks may request.
@@ -85,8 +83,6 @@ pub struct NodeConfig {
 }
 
 impl NodeConfig {
-    /// The highest feature level that this version can read.
-    pub const FEATURE_LEVEL: u32 = skep_api::membership::FEATURE_LEVEL;
     /// Enough to see what a task did last, little enough for a thousand tasks on a small disk.
     pub const LOG_MAX_DEFAULT: Bytes = Bytes::mib(1);
     /// Small by container standards, and a bound on a faulty guest.

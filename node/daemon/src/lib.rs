@@ -42,7 +42,6 @@ mod metrics;
 mod needs;
 pub mod plugin;
 mod port;
-mod released;
 mod releases;
 pub mod reload;
 mod remotes;

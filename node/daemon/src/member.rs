@@ -37,7 +37,7 @@ use crate::remotes::{self, Remotes};
 use crate::routes::ServedRole;
 use crate::swarm::Machine;
 use crate::swarm::addressing::NodeAddresses;
-use crate::{released, seal_key};
+use crate::{seal_key, worker_only};
 
 /// The initial delay before retrying a managers' update.
 const RETRY_MIN: Duration = Duration::from_secs(1);
@@ -356,7 +356,7 @@ impl MemberContext {
         let mut running = self.running.lock().await;
         match (credentials.peer.role, running.is_some()) {
             (NodeRole::Manager, false) => {
-                let plugin = self.machine.plugin.as_ref().ok_or_else(released::promoted)?;
+                let plugin = self.machine.plugin.as_ref().ok_or_else(worker_only::no_manager)?;
                 let trouble = self.trouble.borrow().clone();
                 if let Some(trouble) = trouble {
                     let is_removed = trouble.code() == Some(ErrorCode::MemberRemoved);

@@ -40,8 +40,6 @@ const REASON_CHARS_MAX: usize = 2000;
 
 /// Whether the node has started, after which an error is no longer that of the restart.
 pub(crate) static HAS_STARTED: AtomicBool = AtomicBool::new(false);
-/// Whether the next binary reads [`SKEP_RELOAD`]. Any other would pass it on when it is out of date.
-pub(crate) static NEXT_FALLS_BACK: AtomicBool = AtomicBool::new(false);
 /// Restores the stored addresses, which the new settings may have changed.
 pub(crate) static UNDO_MOVE: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
 
@@ -107,13 +105,9 @@ pub fn failure() -> Option<&'static str> {
 
 /// Like [`crate::start_anew`], with `settings` to return to.
 pub fn restart(settings: &Value) -> io::Error {
-    let falls_back = NEXT_FALLS_BACK.load(Ordering::Relaxed);
-    let own = rustix::fs::open(OWN_BINARY, OFlags::PATH, Mode::empty()).ok().filter(|_| falls_back);
+    let own = rustix::fs::open(OWN_BINARY, OFlags::PATH, Mode::empty()).ok();
     let binary = command_line().0;
-    let error = match falls_back {
-        true => execute_with(&binary, settings, None, own.as_ref().map(AsRawFd::as_raw_fd)),
-        false => execute(&binary, None),
-    };
+    let error = execute_with(&binary, settings, None, own.as_ref().map(AsRawFd::as_raw_fd));
     drop(own);
     execute_own(settings, &format!("cannot execute {}: {error}", binary.to_string_lossy()), None)
 }

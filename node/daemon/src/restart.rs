@@ -19,7 +19,6 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use crate::engine_switch::{self, EngineSwitch};
-use crate::released::WITHOUT_FALLBACK;
 use crate::reload;
 use crate::swarm::Swarm;
 
@@ -130,13 +129,6 @@ impl Restart {
         if adopts {
             validate_settings(&program).await?;
         }
-        let is_older =
-            version.is_ok_and(|ran| WITHOUT_FALLBACK.iter().any(|it| ran.stdout.starts_with(it)));
-        if is_older {
-            // That binary checks less, and would stop the node.
-            validate_settings(OWN_BINARY.as_ref()).await?;
-        }
-        reload::NEXT_FALLS_BACK.store(!is_older, Ordering::Relaxed);
         self.hands_over.store(adopts, Ordering::Relaxed);
         let asked = self.asked.clone();
         tokio::spawn(skep_api::boxed(async move {

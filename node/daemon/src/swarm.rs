@@ -162,7 +162,7 @@ impl Swarm {
                 let parse = |key: &str| plugin.parse_unlock_key(key);
                 identity.seal_to_join(identity.channel(&remote), parse).await?;
             }
-            // Only a released manager issues such a certificate.
+            // Managers issue no such certificate.
             (NodeRole::Manager, None) => return Err(skep_api::membership::manager_token_refused()),
         }
         let mut place = NodeAddresses { node_id: peer.node, ..place };

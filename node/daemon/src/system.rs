@@ -48,7 +48,7 @@ pub(crate) fn describe(config: &NodeConfig) -> NodeDescription {
         platforms: Default::default(),
         compiled: Default::default(),
         issuer: None,
-        level: config.feature_level,
+        level: skep_api::membership::FEATURE_LEVEL,
     };
     description.set_engine(skep_runtime::engine_name(), &skep_runtime::compiler_architectures());
     description.advertise(

@@ -10,16 +10,6 @@ use tonic::transport::Channel;
 
 use crate::failure::{Failure, refused};
 
-/// The response, or an empty one if the leader is of a release that lacks the call.
-pub(crate) fn or_empty<T: Default>(
-    response: tonic::Result<tonic::Response<T>>,
-) -> Result<T, Failure> {
-    match response {
-        Err(status) if skep_wire::is_unknown_call(&status) => Ok(T::default()),
-        response => Ok(response.map_err(refused)?.into_inner()),
-    }
-}
-
 /// Clients of the node's services. Cheap to clone: they share one connection.
 #[derive(Debug, Clone)]
 pub(crate) struct Api {

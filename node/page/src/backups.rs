@@ -5,7 +5,7 @@ use axum::extract::State;
 use serde_json::{Value, json};
 use skep_wire::pb;
 
-use crate::api::{Api, or_empty};
+use crate::api::Api;
 use crate::failure::{Failure, refused};
 use crate::rows::nanos_to_millis;
 
@@ -15,7 +15,7 @@ pub(crate) async fn status(State(api): State<Api>) -> Result<Json<Value>, Failur
     let mut lineage = Vec::new();
     if status.enabled {
         let listed = api.backup_lineage().get_lineage(pb::GetLineageRequest::default()).await;
-        lineage = or_empty(listed)?.items;
+        lineage = listed.map_err(refused)?.into_inner().items;
     }
     let items = status.items.iter().map(|it| row(it, it.lineage_in(&lineage), &status.target));
     Ok(Json(json!({

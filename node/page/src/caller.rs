@@ -19,12 +19,8 @@ pub(crate) async fn describe(
     State(api): State<Api>,
     Query(Wanted { app }): Query<Wanted>,
 ) -> Result<Json<Value>, Failure> {
-    let caller = match api.web_ui().get_caller(pb::GetCallerRequest {}).await {
-        Ok(caller) => caller.into_inner(),
-        // A released leader lacks the call.
-        Err(status) if skep_wire::is_unknown_call(&status) => Default::default(),
-        Err(status) => return Err(refused(status)),
-    };
+    let caller =
+        api.web_ui().get_caller(pb::GetCallerRequest {}).await.map_err(refused)?.into_inner();
     let pb::GetCallerResponse { name, tenant, tenant_domain } = caller;
     let app = app.filter(|_| !tenant.is_empty() && !tenant_domain.is_empty());
     let host = app.map(|app| Tenant::app_host(&tenant, &app, &tenant_domain));

@@ -108,7 +108,7 @@ pub(crate) fn starter(
     Ok((converted.deploy.unwrap_or_default(), warnings))
 }
 
-/// The variables of the caller's tenant. A released leader cannot name it.
+/// The variables of the caller's tenant.
 async fn tenant_variables(api: &Api) -> BTreeMap<String, String> {
     let caller = api.web_ui().get_caller(pb::GetCallerRequest {}).await;
     match caller.map(|caller| caller.into_inner()) {

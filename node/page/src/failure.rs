@@ -33,11 +33,8 @@ impl IntoResponse for Failure {
         let Error { kind, message, hint, .. } = self.0.error;
         let status = StatusCode::from_u16(kind.http_status());
         let mut body = serde_json::json!({ "message": message, "hint": hint });
-        match hint.as_deref().and_then(Detail::of) {
-            Some(Detail::RaiseQuota(name)) => body["quota"] = name.into(),
-            // From a leader of Skep 0.4.0.
-            Some(Detail::RetryAfter(seconds)) => body["retryAfter"] = seconds.into(),
-            _ => {}
+        if let Some(Detail::RaiseQuota(name)) = hint.as_deref().and_then(Detail::of) {
+            body["quota"] = name.into();
         }
         if let Ok(Some(retry)) = self.0.records.get::<RetryAfter>() {
             body["retryAfter"] = retry.seconds.into();
@@ -64,7 +61,6 @@ mod tests {
         for (error, key, expected) in [
             (limited.with(&RetryAfter::new(7)), "retryAfter", json!(7)),
             (skep_api::Quota::Tasks.exceeded("ann", 1, 2, 1).into(), "quota", json!("tasks")),
-            (Error::invalid("busy").hint("try again in 9 s").into(), "retryAfter", json!(9)),
             (Error::invalid("try again in 9 s").into(), "retryAfter", Value::Null),
         ] {
             let body = refused(skep_wire::coded_status(&error)).into_response().into_body();

@@ -53,17 +53,13 @@ pub(crate) struct Wanted {
     invitation: String,
 }
 
-/// The use of an invitation's upstreams. A withdrawn invitation and an earlier release have none.
+/// The use of an invitation's upstreams. A withdrawn invitation has none.
 pub(crate) async fn usage(
     State(api): State<Api>,
     Query(Wanted { invitation }): Query<Wanted>,
 ) -> Result<Json<Value>, Failure> {
     let lent = match api.loans().get_loan(pb::ByName { name: invitation }).await {
-        Err(status)
-            if status.code() == tonic::Code::NotFound || skep_wire::is_unknown_call(&status) =>
-        {
-            Vec::new()
-        }
+        Err(status) if status.code() == tonic::Code::NotFound => Vec::new(),
         loan => loan.map_err(refused)?.into_inner().upstreams,
     };
     let shown = |it: &pb::LentUpstream| {
@@ -144,20 +140,11 @@ pub(crate) async fn update(
     State(api): State<Api>,
     Json(Update { name, link, uses, expires, extend, upstreams, remove }): Json<Update>,
 ) -> Result<Json<Value>, Failure> {
-    let is_loan = uses.is_none() && expires.is_empty() && extend.is_empty();
     let mut update = pb::UpdateInvitationRequest::default();
     (update.name, update.uses, update.expires, update.extend) = (name, uses, expires, extend);
     (update.upstreams, update.remove_upstreams) = (upstreams, remove);
     let (mut invitations, mut token) = (api.invitations(), None);
     let updated = match link {
-        // Managers of 0.6.0 also know this call.
-        LinkChange::Keep if is_loan => {
-            let mut request = pb::UpdateLoanRequest::default();
-            (request.invitation, request.upstreams, request.remove) =
-                (update.name, update.upstreams, update.remove_upstreams);
-            let updated = api.loans().update_loan(request).await.map_err(too_old)?;
-            return Ok(Json(json!({ "warnings": updated.into_inner().warnings })));
-        }
         LinkChange::Keep => invitations.update_invitation(update).await,
         LinkChange::Close => invitations.close_invitation(pb::ByName { name: update.name }).await,
         LinkChange::Renew => {
@@ -168,20 +155,11 @@ pub(crate) async fn update(
             invitations.renew_invitation(request).await
         }
     };
-    let updated = updated.map_err(too_old)?.into_inner();
+    let updated = updated.map_err(refused)?.into_inner();
     Ok(Json(json!({
         "origin": updated.web_ui_url,
         "token": token.map(|token| token.text),
         "extended": updated.extended,
         "warnings": updated.warnings,
     })))
-}
-
-fn too_old(status: tonic::Status) -> Failure {
-    refused(match skep_wire::is_unknown_call(&status) {
-        true => tonic::Status::failed_precondition(
-            "this change of an invitation needs Skep 0.7.0 on every manager",
-        ),
-        false => status,
-    })
 }

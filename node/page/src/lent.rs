@@ -88,12 +88,11 @@ pub(crate) async fn list(
     Ok(Json(all.iter().map(shown).collect()))
 }
 
-/// Empty for a stack without a tenant, and under a leader of Skep 0.6.0.
+/// Empty for a stack without a tenant.
 pub(crate) async fn lent_to(api: &Api, stack: &str) -> Result<Vec<pb::UpstreamBalance>, Status> {
     match api.projects().list_lent_upstreams(pb::ByName { name: stack.to_owned() }).await {
         Ok(listed) => Ok(listed.into_inner().upstreams),
         Err(status) if status.code() == Code::NotFound => Ok(Vec::new()),
-        Err(status) if skep_wire::is_unknown_or_denied(&status) => Ok(Vec::new()),
         Err(status) => Err(status),
     }
 }

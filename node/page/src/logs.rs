@@ -61,11 +61,8 @@ pub(crate) async fn follow(
     } else {
         request.tasks = vec![task];
     }
-    let retained = pb::RetainedLogsRequest { lines: Some(request.clone()), nodes: Vec::new() };
-    let opened = match api.retained_logs().read_service_logs(retained).await {
-        Err(status) if skep_wire::is_unknown_call(&status) => api.logs().read(request).await,
-        opened => opened,
-    };
+    let retained = pb::RetainedLogsRequest { lines: Some(request), nodes: Vec::new() };
+    let opened = api.retained_logs().read_service_logs(retained).await;
     let messages = opened.map_err(refused)?.into_inner();
     let lines = stream::unfold(Some(messages), |messages| async {
         let mut messages = messages?;

@@ -74,8 +74,7 @@ pub(crate) async fn create_secret(
 /// The dates at which stacks are removed.
 pub(crate) async fn stack_expiries(State(api): State<Api>) -> ListResult {
     let listed = api.stack_expiries().list_stack_expiries(pb::ListStackExpiriesRequest {}).await;
-    // A released leader lacks the call, and so has no such stacks.
-    let expiries = listed.map(|listed| listed.into_inner().expires_at_ns).unwrap_or_default();
+    let expiries = listed.map_err(refused)?.into_inner().expires_at_ns;
     let row = |(name, at): (String, u64)| json!({ "name": name, "expires": nanos_to_millis(at) });
     Ok(Json(expiries.into_iter().map(row).collect()))
 }
@@ -84,7 +83,7 @@ pub(crate) async fn stack_expiries(State(api): State<Api>) -> ListResult {
 pub(crate) async fn images(State(api): State<Api>) -> ListResult {
     let request = pb::ListImagesRequest::default();
     let answer = api.node().list_images(request).await.map_err(refused)?;
-    // A released leader lacks the call, and so shares none.
+    // The list is worth showing without a leader.
     let shared = api.shared_images().list_shared_images(pb::ListSharedImagesRequest {}).await;
     let shared = shared.map(|shared| shared.into_inner().names).unwrap_or_default();
     let images = answer.into_inner().images;

@@ -40,13 +40,8 @@ async fn earlier_version(api: &Api, service: &Service) -> Result<Option<String>>
     let listed = api.projects().list_versions(pb::ByName { name: service.id.to_string() }).await;
     let versions = match listed {
         Ok(listed) => listed.into_inner().versions,
-        // A released leader lacks the call, and a stack's credential may not read sources.
-        Err(status)
-            if status.code() == tonic::Code::PermissionDenied
-                || skep_wire::is_unknown_call(&status) =>
-        {
-            Vec::new()
-        }
+        // A stack's credential may not read sources.
+        Err(status) if status.code() == tonic::Code::PermissionDenied => Vec::new(),
         Err(status) => return Err(from_status(&status)),
     };
     let mut earlier = versions.into_iter().filter(|it| !it.has_failed).map(|it| it.image);

@@ -48,7 +48,6 @@ impl Backend {
             .route("/api/configs", get(resources::configs))
             .route("/api/secrets", get(resources::secrets).post(resources::create_secret))
             .route("/api/images", get(resources::images))
-            .route("/api/volumes", get(crate::volumes::list))
             .route("/api/volumes/copies", get(crate::volumes::copies))
             .route("/api/backups", get(crate::backups::status))
             .route("/api/tokens", get(crate::access::list).post(crate::access::create))

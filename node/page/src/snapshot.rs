@@ -88,7 +88,6 @@ async fn failing_services(api: &Api, tasks: &[Task]) -> Vec<String> {
     if !tasks.iter().any(|it| it.status.state == TaskState::Running && !it.status.err.is_empty()) {
         return Vec::new();
     }
-    // A leader of 0.5.0 does not know the call.
     let listed = api.problems().list_failing_services(pb::ListProblemsRequest::default()).await;
     listed.map(|it| it.into_inner().ids).unwrap_or_default()
 }

@@ -89,15 +89,13 @@ pub(crate) async fn file(
     Ok(Json(json!({ "data": STANDARD.encode(text.map_or(data, String::into_bytes)) })))
 }
 
-/// Some of the files that a save would delete, by task. A leader of Skep 0.6.0 knows none.
+/// Some of the files that a save would delete, by task.
 pub(crate) async fn written(
     State(api): State<Api>,
     Query(wanted): Query<Wanted>,
 ) -> Result<Json<Value>, Failure> {
-    let tasks = match api.projects().list_written_files(pb::ByName { name: wanted.service }).await {
-        Err(status) if skep_wire::is_unknown_or_denied(&status) => Vec::new(),
-        listed => listed.map_err(refused)?.into_inner().tasks,
-    };
+    let listed = api.projects().list_written_files(pb::ByName { name: wanted.service }).await;
+    let tasks = listed.map_err(refused)?.into_inner().tasks;
     Ok(Json(tasks.iter().map(|it| json!({ "task": it.task, "paths": it.paths })).collect()))
 }
 
@@ -118,13 +116,7 @@ pub(crate) async fn save(
         let data = STANDARD.decode(encoded).map_err(invalid)?;
         edit.upload.insert(path, data);
     }
-    // A leader of Skep 0.4.0 has only the first call.
-    let saved = if edit.upload.is_empty() && edit.remix.is_empty() {
-        let pb::SaveProjectRequest { service, base, write, remove, .. } = edit;
-        api.sources().save_sources(pb::SaveSourcesRequest { service, base, write, remove }).await
-    } else {
-        api.projects().save_project(edit).await
-    };
+    let saved = api.projects().save_project(edit).await;
     Ok(show_saved(saved.map_err(refused)?.get_ref()))
 }
 

@@ -90,11 +90,8 @@ pub(crate) async fn own_download(
 
 /// The author of the service with that ID.
 pub(crate) async fn author_of(api: &Api, service: &str) -> std::result::Result<Author, Failure> {
-    let listed = match api.projects().list_visitors(pb::ListVisitorsRequest::default()).await {
-        // A leader of Skep 0.4.0 does not know its visitors.
-        Err(status) if skep_wire::is_unknown_call(&status) => return Ok(Author::User),
-        listed => listed.map_err(refused)?.into_inner().visitors,
-    };
+    let listed = api.projects().list_visitors(pb::ListVisitorsRequest::default()).await;
+    let listed = listed.map_err(refused)?.into_inner().visitors;
     let owner = listed.iter().find(|visitor| visitor.services.iter().any(|it| it.id == service));
     Ok(owner.map_or(Author::User, author))
 }

@@ -1,4 +1,4 @@
-//! `GET /api/volumes` and `/api/volumes/copies`: every copy of every volume, as `skep volume ls --all` lists them.
+//! `GET /api/volumes/copies`: every copy of every volume, as `skep volume ls --all` lists them.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use axum::extract::State;
 use serde_json::{Value, json};
 use skep_wire::pb;
 
-use crate::api::{Api, or_empty};
+use crate::api::Api;
 use crate::failure::{Failure, refused};
 
 /// What the nodes and the managers say about volumes.
@@ -22,34 +22,20 @@ struct Listing {
     is_local: bool,
 }
 
-/// The list as Skep 0.6.0 served it, without what managers know.
-pub(crate) async fn list(State(api): State<Api>) -> Result<Json<Vec<Value>>, Failure> {
-    let Listing { volumes, is_local, .. } = ask_nodes(&api).await?;
-    let show = |volume: pb::Volume| {
-        json!({
-            "name": volume.name,
-            "node": volume.node,
-            "tasks": volume.used_by,
-            "local": is_local,
-            "anonymous": volume.anonymous,
-            "created": volume.created_secs * 1000,
-        })
-    };
-    Ok(Json(volumes.into_iter().map(show).collect()))
-}
-
 pub(crate) async fn copies(State(api): State<Api>) -> Result<Json<Value>, Failure> {
     let here = api.node().info(pb::InfoRequest {}).await.map_err(refused)?.into_inner().node_id;
     let (here, mut listing) = (here.unwrap_or_default(), ask_nodes(&api).await?);
     let request = pb::ListEarlierCopiesRequest::default();
     if listing.is_local {
         listing.volumes.iter_mut().for_each(|it| it.node.clone_from(&here));
-        listing.earlier = or_empty(api.node().list_local_copies(request).await)?.copies;
+        let earlier = api.node().list_local_copies(request).await;
+        listing.earlier = earlier.map_err(refused)?.into_inner().copies;
     } else {
         let mut client = api.volume_moves();
-        listing.earlier = or_empty(client.list_earlier_copies(request).await)?.copies;
+        let earlier = client.list_earlier_copies(request).await;
+        listing.earlier = earlier.map_err(refused)?.into_inner().copies;
         let moves = client.list_volume_moves(pb::ListVolumeMovesRequest::default()).await;
-        listing.moves = or_empty(moves)?;
+        listing.moves = moves.map_err(refused)?.into_inner();
     }
     Ok(Json(json!({ "copies": rows(&listing, &here), "warnings": listing.warnings })))
 }
@@ -73,14 +59,9 @@ async fn ask_nodes(api: &Api) -> Result<Listing, Failure> {
 }
 
 fn rows(Listing { volumes, earlier, moves, .. }: &Listing, here: &str) -> Vec<Value> {
-    // A leader of 0.6.0 knows only the copies that moves have left.
-    let mut statuses = BTreeMap::new();
-    for old in moves.old_copies.iter().filter(|_| earlier.is_empty()) {
-        let host = moves.hostnames.get(&old.successor).unwrap_or(&old.successor);
-        statuses.insert((&old.node, &old.volume), format!("old copy; the data is on {host}"));
-    }
     // A copy without a status exists only in backups.
     let on_disk = earlier.iter().filter(|it| !it.status.is_empty());
+    let mut statuses = BTreeMap::new();
     statuses.extend(on_disk.map(|it| ((&it.node, &it.volume), it.status.clone())));
     let mut moving = BTreeMap::new();
     for one in &moves.moves {

@@ -88,7 +88,6 @@ export function visitorWelcome(services, changed) {
   });
   const isListed = (/** @type {Service} */ service) => !service.routed || routes?.some((route) => route.service === service.id);
   isSettled = services.every(isListed) && apps.every(({ isLive, service }) => isLive || service?.health.is === "bad");
-  // A leader of Skep 0.4.0 lists only the tenant.
   const left = ownVisitor(changed)?.left ?? Math.max(0, (ownTenant(changed)?.expires ?? Infinity) - Date.now());
   const unused = ownVisitor(changed)?.unusedSaves.map(({ service }) => service) ?? [];
   const first = apps[0]?.service ?? services[0];

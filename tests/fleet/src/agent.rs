@@ -30,8 +30,6 @@ pub struct Received {
     pub manager: Option<SocketAddr>,
     /// The size of all its assignment messages.
     pub bytes: usize,
-    /// How many items were compressed or deltas.
-    pub packed_items: usize,
     /// When the published port's table last changed.
     pub routed_at: Option<Instant>,
     /// That table, if the agent decodes it.
@@ -142,7 +140,6 @@ fn scan(mut message: &[u8], received: &mut Received) -> Result<Vec<pb::TaskRepor
         let (key, length) = (decode_varint(&mut message)?, decode_varint(&mut message)?);
         let length = if key & 7 == 2 { length as usize } else { 0 };
         let field = message.split_off(..length).context("a truncated field")?;
-        received.packed_items += usize::from(key == PACKED);
         match (key, field) {
             (PACKED, _) | (SET, [PORT, ..]) => received.routed_at = Some(Instant::now()),
             (SET, [TASK, task @ ..]) => {

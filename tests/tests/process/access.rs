@@ -104,7 +104,7 @@ const REQUESTS: &[(Role, &[HttpCall])] = &[
 const PAGE: &[(Role, &[HttpCall])] = &[
     (Viewer, &[
         ("GET", "/api/configs", ""), ("GET", "/api/secrets", ""), ("GET", "/api/images", ""),
-        ("GET", "/api/volumes", ""),
+        ("GET", "/api/volumes/copies", ""),
     ]),
     (Config, &[
         ("POST", "/api/rotate/secrets/none", "x"), ("POST", "/api/rotate/configs/none", "x"),

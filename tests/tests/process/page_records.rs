@@ -73,8 +73,6 @@ fn each_role_gets_only_the_records_that_it_may_see() -> Result<()> {
         let revocation = r#"{"act":"remove","kind":"token","name":"vera"}"#;
         assert_eq!(user.ask("POST", "/api/act", revocation)?.status, 403);
     }
-    let released = read(&admin, "/api/volumes")?;
-    assert!(released[0]["name"] == "shop_data" && released[0]["tasks"].is_array(), "{released}");
     let needs = read(&admin, "/api/needs?kind=token&name=ann")?;
     assert_eq!(needs[0]["text"], "tenant ann (its only credential)");
     for path in ["/api/tokens", "/api/audit"] {

@@ -55,7 +55,7 @@ const RULES: [(&str, &[&str], &str); 4] = [
     (
         "reads a feature level",
         &["_LEVEL", ".level()", "description.level"],
-        "use a node's capabilities, or `View::can_store`",
+        "every node that gets tasks has the same level",
     ),
 ];
 

@@ -1,9 +1,8 @@
-//! Long-term operation: upgrades, backups, clocks, and managers that are up but cannot serve.
+//! Long-term operation: backups, clocks, and managers that are up but cannot serve.
 
 use std::fs;
 
 use anyhow::{Result, ensure};
-use skep_tests::swarm::record::{Clients, WRITES_MIN, prepare, record};
 use skep_tests::swarm::{RECOVERY, Seen, Swarm, Task};
 use skep_tests::{http, wait_for, wait_for_within};
 
@@ -18,65 +17,6 @@ fn serve(swarm: &Swarm, replicas: &str) -> Result<()> {
 
 fn ids(tasks: &[Task]) -> Vec<&str> {
     tasks.iter().map(|task| task.id.as_str()).collect()
-}
-
-/// The feature level that a manager reports.
-fn level(swarm: &Swarm, manager: &str) -> Result<u64> {
-    let info = http::get_unix(&swarm[manager].socket(), "/info")?.json()?;
-    Ok(info["SkepFeatureLevel"].as_u64().unwrap_or_default())
-}
-
-fn arguments(name: &str, level: Option<&str>) -> Vec<String> {
-    let level = level.map(|level| ["--feature-level", level]);
-    let all = ["--node-name", name].into_iter().chain(level.into_iter().flatten());
-    all.map(str::to_owned).collect()
-}
-
-#[test]
-fn a_version_one_level_up_takes_over_node_by_node_under_writes() -> Result<()> {
-    let mut swarm = Swarm::form(3, 1)?;
-    let now = level(&swarm, "m1")?;
-    let next = (now + 1).to_string();
-    prepare(&swarm, "m1")?;
-    serve(&swarm, "1")?;
-    let before = swarm.wait_tasks("m1", "s", 1, |node| node == "w1")?;
-    record(&mut swarm, "r1", "w1", Clients { writers: 1 }, |swarm, recording| {
-        recording.wait_total(10)?;
-        for name in ["m1", "m2", "m3"] {
-            ensure!(level(swarm, name)? == now, "one manager still knows no more");
-            swarm[name].stop()?;
-            swarm[name].set_args(arguments(name, Some(&next)));
-            swarm[name].restart()?;
-            swarm.wait_settled(name)?;
-            recording.wait_more(&[name], 5)?;
-        }
-        for name in ["m1", "m2", "m3"] {
-            let raised = |level: &u64| *level == now + 1;
-            wait_for_within(RECOVERY, "the level to rise", || level(swarm, name), raised)?;
-        }
-        recording.wait_total(WRITES_MIN)
-    })?;
-    let after = swarm.wait_tasks("m1", "s", 1, |node| node == "w1")?;
-    ensure!(ids(&before) == ids(&after), "the task stays: {before:?} {after:?}");
-    goes_not_back(&mut swarm, now)
-}
-
-/// The previous version is refused, names the required level, and damages nothing.
-fn goes_not_back(swarm: &mut Swarm, old: u64) -> Result<()> {
-    let new = old + 1;
-    swarm["m3"].stop()?;
-    swarm["m3"].set_args(arguments("m3", None));
-    let refused = swarm["m3"].start_refused()?.refused()?;
-    let text = format!("feature level {new}, and this version of Skep supports {old}");
-    ensure!(refused.contains(&text), "{refused}");
-    swarm["m3"].set_args(arguments("m3", Some(&new.to_string())));
-    swarm["m3"].restart()?;
-    swarm.wait_settled("m1")?;
-    // Nor does it become a manager of this swarm.
-    swarm.add("old")?;
-    let refused = swarm.join("old", "manager", "m1")?.refused()?;
-    ensure!(refused.contains(&text), "{refused}");
-    Ok(())
 }
 
 /// Runs `swarm init --restore` with a key as standard input.

@@ -1,8 +1,7 @@
 //! Reports the node's volumes, its busy and resuming tasks, the outcomes of cron runs and the requests
 //! of tasks in a roll-out, each when it changes.
 //!
-//! A failure never ends the session. Managers of earlier releases do not accept every report.
-//! Such a report is not repeated, because the manager's upgrade ends the session.
+//! A failure never ends the session.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -18,7 +17,7 @@ use skep_wire::pb::projects_client::ProjectsClient;
 use skep_wire::pb::request_reports_client::RequestReportsClient;
 use skep_wire::pb::schedules_client::SchedulesClient;
 use skep_wire::pb::targets_client::TargetsClient;
-use skep_wire::{from_status, is_unknown_or_denied, pb};
+use skep_wire::{from_status, pb};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
@@ -115,7 +114,6 @@ impl NodeReports {
                     retry = RETRY_MIN;
                     let _ = tokio::join!(changes.changed(), sleep(PAUSE_MIN));
                 }
-                Err(status) if is_unknown_or_denied(&status) => return,
                 Err(status) => {
                     tracing::debug!(error = %from_status(&status), "cannot report the volumes");
                     sleep(retry).await;
@@ -179,7 +177,6 @@ impl NodeReports {
                 }
                 match self.send_cron_outcomes(task, &latest).await {
                     Ok(()) => drop(reported.insert(task, latest)),
-                    Err(status) if is_unknown_or_denied(&status) => return,
                     Err(status) => {
                         tracing::debug!(error = %from_status(&status), "cannot report cron runs");
                         is_complete = false;
@@ -232,7 +229,6 @@ impl NodeReports {
             let mut client = self.client.clone();
             match client.report_busy_tasks(pb::ReportBusyTasksRequest { tasks }).await {
                 Ok(_) => reported = busy,
-                Err(status) if is_unknown_or_denied(&status) => return,
                 Err(status) => {
                     tracing::debug!(error = %from_status(&status), "cannot report the busy tasks");
                 }
@@ -262,7 +258,6 @@ impl NodeReports {
                 due_at = Instant::now() + period();
                 match self.send_requests(&changed).await {
                     Ok(()) => reported.extend(changed),
-                    Err(status) if is_unknown_or_denied(&status) => return,
                     Err(status) => {
                         tracing::debug!(error = %from_status(&status), "cannot report requests");
                     }
@@ -289,7 +284,7 @@ impl NodeReports {
     }
 }
 
-/// Sends the current `state`, and each later one, unless the managers do not know the call.
+/// Sends the current `state`, and each later one.
 async fn follow<T: Clone, F: Future<Output = Result<(), Status>>>(
     subject: &'static str,
     mut state: watch::Receiver<T>,
@@ -305,7 +300,6 @@ async fn follow<T: Clone, F: Future<Output = Result<(), Status>>>(
                 retry = RETRY_MIN;
                 let Ok(()) = state.changed().await else { return };
             }
-            Err(status) if is_unknown_or_denied(&status) => return,
             Err(status) => {
                 tracing::debug!(error = %from_status(&status), "cannot report the {subject}");
                 sleep(retry).await;

@@ -18,7 +18,7 @@ const OPEN_TIMEOUT_STEPS_MAX: u32 = 4;
 /// How long a reconnection normally takes, well within the two seconds that the leader allows.
 const RECONNECT_TIME: Duration = Duration::from_millis(500);
 
-/// The timing that the leader last announced. Zero until then, and from earlier releases.
+/// The timing that the leader last announced. Zero until then.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Timing {
     pub(super) period: Duration,

@@ -120,7 +120,7 @@ fn plan_file(file: &FileGrant, set: &WantedSet) -> Result<PlanFile, Error> {
     Ok(PlanFile { path: file.path.clone(), mode: file.mode, data })
 }
 
-/// The extension of a task's grant. Under a manager of 0.5.0, any service may be read-only.
+/// The extension of a task's grant. In assignments cached by 0.5.0, any service may be read-only.
 pub(super) fn granted(task: &Assignment, set: &WantedSet) -> GrantExtension {
     let mut granted = set.extension(task.task).unwrap_or_default();
     if !set.node_extension().is_ok_and(|node| node.allows_layers) {

@@ -327,7 +327,7 @@ fn assemble(
     if unchanged == Unchanged::Rebuild {
         // This fails if another build adds a record, which is then a new one.
         let _ = remove_directory(&digests);
-        return archive(&whole, false, None);
+        return archive(&whole, None);
     }
     let mut update = Vec::new();
     let digest = whole.write_update(&digests, &mut update).map_err(skep_api::Error::from)?;

@@ -202,7 +202,7 @@ fn an_image_without_a_service_reads_its_variables_in_the_task() {
         let (_, launch, report) =
             try_follow(FILES, &text, "", NO_SERVICE, Invocation::default()).unwrap();
         assert_eq!(!declared(&launch).is_null(), has_script, "{line}");
-        assert_eq!(report.notes().concat().contains("feature level 10"), has_script, "{line}");
+        assert_eq!(report.notes().concat().contains("the entry script runs"), has_script, "{line}");
     }
 }
 

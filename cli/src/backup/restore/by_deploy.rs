@@ -1,4 +1,4 @@
-//! Restores a stack with an ordinary deploy: one that keeps its data, or any below feature level 9.
+//! Restores a stack that keeps its data, with an ordinary deploy.
 
 use skep_wire::pb;
 
@@ -9,7 +9,6 @@ use crate::backup_save::is_transient;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
-use crate::released::stop::{StopPlan, is_interrupted};
 
 /// Returns `None` after a dry run.
 pub(super) async fn run(
@@ -22,7 +21,6 @@ pub(super) async fn run(
     notes.iter().for_each(|note| out::note(note));
     let services = deployed.iter().map(Into::into).collect();
     let request = pb::DeployStackRequest { services, ..saved.request.clone() };
-    let stop = Box::pin(plan_stop(client, saved, &data, &request)).await?;
     let shown = Box::pin(show_warnings(client, saved, &request)).await?;
     if !Box::pin(saved.prepare(client, &mut data)).await? {
         return Ok(None);
@@ -33,21 +31,11 @@ pub(super) async fn run(
     let (undo, mut time) = (new_undo(client, saved.source, &saved.args.flags).await?, None);
     let replaced = Vec::from_iter(data.stores.iter().filter_map(StorePlan::replaced));
     if !existing.is_empty() || data.replaces() {
-        time = undo.save(client, replaced.clone(), true).await?.map(|saved| saved.time);
+        time = undo.save(client, replaced, true).await?.map(|saved| saved.time);
     }
     let specs_time = time.filter(|_| !existing.is_empty());
     let restored = Box::pin(async {
-        if let Some(stop) = &stop {
-            stop.apply(client).await?;
-            if time.is_some() {
-                // The tasks wrote until they stopped.
-                time = undo.save(client, replaced, false).await?.map(|it| it.time);
-            }
-        }
         data.replace(client, (Some(&undo), time), || std::future::ready(Ok(()))).await?;
-        if let Some(stop) = &stop {
-            stop.finish(client).await?;
-        }
         let mut done = client.control().deploy_stack(request).await?.into_inner();
         done.warnings.retain(|warning| !shown.contains(warning));
         CliResult::Ok(Some(done))
@@ -55,7 +43,7 @@ pub(super) async fn run(
     .await;
     // Last, because this command starts the later code.
     specs_time.into_iter().for_each(|time| undo.print("stack", &saved.args.name, time));
-    restored.map_err(|error| if stop.is_some() { unfinished(error) } else { error })
+    restored
 }
 
 /// Shows and returns the deploy's warnings, such as those of the protections that it removes.
@@ -80,36 +68,4 @@ async fn show_warnings(
     };
     warnings.iter().for_each(|warning| out::note(warning));
     Ok(warnings)
-}
-
-/// Plans and shows the stop, if any data goes back in time or such a restore was interrupted.
-async fn plan_stop(
-    client: &Client,
-    saved: &SavedStack<'_>,
-    data: &Data,
-    request: &pb::DeployStackRequest,
-) -> CliResult<Option<StopPlan>> {
-    if saved.present.iter().any(|it| is_interrupted(&it.spec)) {
-        out::note(
-            "warning: an interrupted restore may have replaced some data already; only the undo \
-             commands that it printed bring that data back",
-        );
-    } else if !saved.goes_back(data) || saved.present.is_empty() {
-        return Ok(None);
-    }
-    out::note(
-        "warning: below feature level 9, a migration that has completed since then still counts; \
-         remove its service before the next deploy",
-    );
-    let deployed = Vec::from_iter(request.services.iter().map(|it| it.name.as_str()));
-    let specs = (saved.services.as_slice(), deployed.as_slice());
-    let present = crate::stack::list_services(client, &request.stack).await?;
-    let plan = StopPlan::new(client, (&request.stack, present), specs, &saved.args.abandon).await?;
-    plan.print();
-    Ok(Some(plan))
-}
-
-pub(super) fn unfinished(error: CliError) -> CliError {
-    let fix = error.hint.as_ref().map(|hint| format!("{hint}; ")).unwrap_or_default();
-    error.hint(format!("{fix}stopped services stay so until you repeat or undo this restore"))
 }

@@ -25,7 +25,7 @@ pub(super) async fn find(
 ) -> CliResult<Option<PathBuf>> {
     let recipient = super::status(client, "").await?.recipient;
     if recipient.is_empty() {
-        // A leader of Skep 0.5.0 does not name its key.
+        // The leader names its key only to an administrator.
         let status =
             client.backups().get_backup_status(pb::GetBackupStatusRequest::default()).await?;
         return Ok((status.get_ref().set == source.own().0).then(|| given.to_owned()));

@@ -32,7 +32,7 @@ use crate::error::{CliError, CliResult};
 use crate::objects::print_actions;
 use crate::output_file::OutputFile;
 use crate::progress::{self, After};
-use crate::released::or_empty;
+use crate::queries::empty_if_denied;
 use crate::transfer::blocking;
 use crate::{out, system};
 
@@ -183,7 +183,7 @@ async fn restore_stack(client: &Client, args: &RestoreStack) -> CliResult<()> {
     let data = Data { stores, volumes: Box::pin(saved.volumes(client)).await?, archives: vec![] };
     let stops =
         replaces || saved.goes_back(&data) || saved.present.is_empty() || status.attempt > 0;
-    let done = match stops && status.is_supported {
+    let done = match stops {
         true => Box::pin(operation::run(client, &saved, data)).await?,
         false => Box::pin(by_deploy::run(client, &saved, data)).await?,
     };
@@ -244,9 +244,9 @@ fn approve(steps: &[&Step], flags: &RestoreFlags) -> CliResult<bool> {
         .hint("nothing was changed; add `--force` to replace it"))
 }
 
-/// The unfinished restore of `stack`, if any. A leader of Skep 0.5.0 supports none.
+/// The unfinished restore of `stack`, if any. Only an administrator sees it.
 async fn status(client: &Client, stack: &str) -> CliResult<pb::RestoreStatus> {
     let mut request = pb::GetRestoreRequest::default();
     stack.clone_into(&mut request.stack);
-    or_empty(client.restores().get_restore(request).await)
+    empty_if_denied(client.restores().get_restore(request).await)
 }

@@ -8,7 +8,6 @@ use skep_wire::pb;
 use tokio::time::Instant;
 use tonic::{Response, Status};
 
-use super::by_deploy::unfinished;
 use super::stack::{Data, SavedStack};
 use super::undo::{Undo, quoted};
 use super::volume::VolumePlan;
@@ -194,4 +193,9 @@ fn command(saved: &SavedStack<'_>) -> String {
 fn abandon_flags(saved: &SavedStack<'_>) -> String {
     let flags = saved.args.abandon.iter().map(|name| format!(" --abandon {}", quoted(name)));
     Vec::from_iter(flags).concat()
+}
+
+fn unfinished(error: CliError) -> CliError {
+    let fix = error.hint.as_ref().map(|hint| format!("{hint}; ")).unwrap_or_default();
+    error.hint(format!("{fix}stopped services stay so until you repeat or undo this restore"))
 }

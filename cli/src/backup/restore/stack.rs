@@ -10,12 +10,12 @@
 //! | cannot be restored | an error, or with `--abandon` a warning | the same |
 //!
 //! This module reads the backups. The leader performs the restore (`operation`), unless a stack that
-//! exists keeps its data, or the swarm is too old (`by_deploy`).
+//! exists keeps its data (`by_deploy`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 
-use skep_api::{Id, Node, OrderBy, RouteSpec, STACK_LABEL, Service, ServiceSpec, Time};
+use skep_api::{Id, Node, OrderBy, RouteSpec, Service, ServiceSpec, Time};
 use skep_backup::layout::{Snapshot, Subject};
 use skep_backup::{StateHeader, StateImage};
 use skep_wire::pb;
@@ -33,7 +33,6 @@ use crate::backup_source::{Source, displaced};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
-use crate::released::stop::is_interrupted;
 
 /// A stack in a backed-up state.
 pub(super) struct SavedStack<'a> {
@@ -96,7 +95,7 @@ impl Data {
             } else if saved.is_none() && undo_time.is_some() && volume.step.exists {
                 let name = &volume.name;
                 out::note(&format!(
-                    "warning: volume {name} was not saved, because its node needs an upgrade"
+                    "warning: volume {name} was not saved, because backups are disabled"
                 ));
             }
         }
@@ -172,6 +171,11 @@ pub(super) async fn find<'a>(
     let when = at.map(|at| format!(" up to {at}")).unwrap_or_default();
     Err(CliError::new(format!("stack {name} has no backup{when}"))
         .hint("`skep backup ls --key-file FILE` lists the stacks"))
+}
+
+/// Whether the spec was backed up while a client of 0.5.0 had stopped its service for a restore.
+fn is_interrupted(spec: &ServiceSpec) -> bool {
+    spec.task.placement.constraints.iter().any(|it| it == "node.id==restore-in-progress")
 }
 
 fn warn_of_unpinned(services: &[ServiceSpec]) {
@@ -320,8 +324,7 @@ impl SavedStack<'_> {
         let present = volume::present(client).await?;
         let own = self.sources(client, self.services.iter(), &present).await?;
         let saved = self.saved_volumes(&own);
-        let (mut plans, foreign) =
-            (Vec::<VolumePlan>::new(), self.foreign(client, &present).await?);
+        let (mut plans, foreign) = (Vec::<VolumePlan>::new(), self.foreign(client).await?);
         for (name, nodes) in &saved {
             let mut moves = crate::volume::moved_to(client, name).await?;
             // The swarm forgets the moves of a volume with its last copy.
@@ -376,23 +379,11 @@ impl SavedStack<'_> {
     }
 
     /// The volumes that keep their data, each with the service or stack outside that it is kept for.
-    async fn foreign(
-        &self,
-        client: &Client,
-        present: &[pb::Volume],
-    ) -> CliResult<BTreeMap<String, String>> {
+    async fn foreign(&self, client: &Client) -> CliResult<BTreeMap<String, String>> {
         let mut request = pb::ListForeignVolumesRequest::default();
         (request.stack, request.services) = (self.args.name.clone(), self.request.services.clone());
-        match client.volume_moves().list_foreign_volumes(request).await {
-            // A leader of 0.6.0 cannot tell, so the labels decide.
-            Err(status) if skep_wire::is_unknown_or_denied(&status) => {
-                let labelled =
-                    present.iter().filter_map(|it| Some((it, it.labels.get(STACK_LABEL)?)));
-                let others = labelled.filter(|(_, stack)| **stack != self.args.name);
-                Ok(others.map(|(it, stack)| (it.name.clone(), format!("stack {stack}"))).collect())
-            }
-            listed => Ok(listed?.into_inner().owners.into_iter().collect()),
-        }
+        let listed = client.volume_moves().list_foreign_volumes(request).await?;
+        Ok(listed.into_inner().owners.into_iter().collect())
     }
 
     async fn volume(

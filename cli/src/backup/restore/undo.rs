@@ -80,8 +80,7 @@ impl Undo {
 
 pub(super) fn warn_unsaved() {
     out::note(
-        "warning: this restore cannot be undone: saving the present data needs continuous backups, \
-         and Skep 0.5.0 on the managers and on its node",
+        "warning: this restore cannot be undone: saving the present data needs continuous backups",
     );
 }
 

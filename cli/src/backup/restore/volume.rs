@@ -77,7 +77,6 @@ impl VolumePlan {
         client.volume_moves().check_volume_restore(check).await?;
         let copy = copies.iter().find(|copy| copy.node == chosen.id.to_string());
         let intent = if copy.is_some() { VolumeIntent::Replace } else { VolumeIntent::Create };
-        intent.check(&chosen.description.hostname, chosen.description.level)?;
         let mut users = BTreeSet::new();
         for task in copy.iter().flat_map(|copy| &copy.used_by) {
             let task = client.control().get_task(pb::ByName { name: task.clone() }).await?;

@@ -5,19 +5,16 @@ use std::io::Cursor;
 
 use futures_util::StreamExt;
 use skep_api::Reference;
-use skep_api::levels::CHILDREN_LEVEL;
 use skep_build::{Artifact, SpinImage, Unchanged, digest_of};
 use skep_wire::pb;
 use tonic::Code;
 
 use crate::client::Client;
-use crate::error::{CliError, CliResult};
+use crate::error::CliResult;
 use crate::{image, out};
 
 /// The tag under which a dry run loads an image for the managers to check.
 const TRIAL_TAG: &str = "skep-dry-run";
-const FOR_SOCKETS: &str = "upgrade the nodes, or use `GOOS=wasip1 GOARCH=wasm go build` and \
-    `skep image load` for a program that can do without them";
 
 /// What images are built for.
 #[derive(Clone, Copy)]
@@ -55,17 +52,12 @@ pub(super) async fn load_all(
             Purpose::Any => "",
         };
         let (line, digest) = load(client, &tag, artifact, unchanged).await?;
-        match Box::pin(lacking_sockets(client, &tag)).await {
-            Some(text) if stack.is_empty() => out::note(&format!("Warning: {text}; {FOR_SOCKETS}")),
-            Some(text) => return Err(CliError::new(text).hint(FOR_SOCKETS)),
-            None => {}
-        }
         let mut request = pb::RecordBuildRequest::default();
         (request.stack, request.name, request.digest) = (stack.to_owned(), tag.clone(), digest);
         match client.revisions().record_build(request).await {
             Ok(recorded) => drop(pinned.insert(tag, recorded.into_inner().pinned)),
             // A node that is not a manager loads images too.
-            Err(status) if stack.is_empty() || skep_wire::is_unknown_call(&status) => {}
+            Err(status) if stack.is_empty() => {}
             Err(status) => return Err(status.into()),
         }
         out::line(&line)?;
@@ -115,12 +107,6 @@ async fn load(
     artifact: Artifact,
     unchanged: Unchanged,
 ) -> CliResult<(String, String)> {
-    if matches!(artifact, Artifact::Archive { has_site_rules: true, .. }) {
-        Box::pin(warn_of_ignored_rules(client)).await;
-    }
-    if matches!(&artifact, Artifact::Interpreted(app) if app.has_entry_script()) {
-        Box::pin(check_entry_script(client, &format!("image {tag}"))).await?;
-    }
     let loaded = match unchanged {
         Unchanged::Skip => Box::pin(loaded_image(client, tag)).await,
         Unchanged::Rebuild => None,
@@ -149,41 +135,6 @@ async fn load(
     Ok((format!("Loaded image: {tag}"), digest))
 }
 
-/// An earlier manager would accept the variable of `owner`'s entry script, and its tasks would skip the script.
-pub(in crate::stack) async fn check_entry_script(client: &Client, owner: &str) -> CliResult<()> {
-    match client.node().info(pb::InfoRequest {}).await?.into_inner().feature_level {
-        level @ 1..CHILDREN_LEVEL => Err(CliError::new(format!(
-            "the entry script of {owner} needs feature level {CHILDREN_LEVEL}, and the swarm has {level}"
-        ))
-        .hint("upgrade all managers first")),
-        _ => Ok(()),
-    }
-}
-
-/// An earlier manager accepts a Go program with Skep's sockets, and then its tasks are rejected.
-async fn lacking_sockets(client: &Client, tag: &str) -> Option<String> {
-    let level = client.node().info(pb::InfoRequest {}).await.ok()?.into_inner().feature_level;
-    if !(1..CHILDREN_LEVEL).contains(&level) {
-        return None;
-    }
-    let image = loaded_image(client, tag).await?;
-    image.imports.iter().any(|it| it.starts_with("skep:preview1@")).then(|| {
-        format!(
-            "the sockets and signals of the Go program {tag} need feature level {CHILDREN_LEVEL}, and the swarm has {level}"
-        )
-    })
-}
-
-async fn warn_of_ignored_rules(client: &Client) {
-    let Ok(info) = client.node().info(pb::InfoRequest {}).await else { return };
-    let version = info.into_inner().version;
-    if ["0.3.", "0.4."].iter().any(|old| version.starts_with(old)) {
-        out::note(&format!(
-            "Warning: `_headers` and `_redirects` do not apply on Skep {version}; upgrade the nodes to 0.5.0"
-        ));
-    }
-}
-
 /// The node's image of that name. The upload reports any error.
 pub(super) async fn loaded_image(client: &Client, tag: &str) -> Option<pb::Image> {
     let request = pb::ImageByName { name: tag.to_owned(), force: false };
@@ -206,7 +157,7 @@ async fn load_app(client: &Client, tag: &str, app: &SpinImage) -> CliResult<Stri
     let chunks = image::chunks(source(app.archive(tag)?)).map(|data| pb::Chunk { data });
     let loaded = client.node().load_images(chunks).await;
     match loaded {
-        // A tenant can load an archive only as a named image, which 0.2.0 does not accept.
+        // A tenant can load an archive only as a named image.
         Err(status) if status.code() == Code::PermissionDenied => {
             image::upload(client, tag, source(app.archive(tag)?)).await
         }

@@ -12,7 +12,7 @@ use skep_backup::{Encryptor, PublicKey};
 use skep_wire::pb::backup_broker_client::BackupBrokerClient;
 use skep_wire::pb::backup_coverage_client::BackupCoverageClient;
 use skep_wire::pb::backup_lineage_client::BackupLineageClient;
-use skep_wire::{from_status, is_unknown_or_denied, pb};
+use skep_wire::{from_status, pb};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -176,15 +176,10 @@ impl BackupClient {
         (report.volume, report.generation) = (name.to_owned(), generation.to_owned());
         (report.count, report.examples) = (flaws.count, flaws.examples);
         let call = tokio::time::timeout(ACCEPT_TIME_MAX, Box::pin(leader.report_flaws(report)));
-        match call.await.map_err(|_| stalled())? {
-            // A manager of release 0.4.0 or earlier records none.
-            Err(status) if !is_unknown_or_denied(&status) => Err(from_status(&status)),
-            _ => Ok(()),
-        }
+        call.await.map_err(|_| stalled())?.map(drop).map_err(|status| from_status(&status))
     }
 
-    /// Whether the leader confirms that the volume's newest snapshot has this content. A leader of
-    /// release 0.3.0 never does.
+    /// Whether the leader confirms that the volume's newest snapshot has this content.
     pub(super) async fn compare_volume(&self, content: pb::VolumeContent) -> bool {
         let mut leader = self.0.coverage.clone();
         let call = tokio::time::timeout(ACCEPT_TIME_MAX, Box::pin(leader.compare_volume(content)));

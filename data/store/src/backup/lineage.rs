@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use skep_api::{Id, Result, StoreRecord, Time};
 use skep_backup::lineage::{Origin, Point, point};
-use skep_wire::{from_status, is_unknown_or_denied, pb};
+use skep_wire::{from_status, pb};
 
 use super::client::{BackupClient, unavailable};
 use crate::call::failed;
@@ -194,11 +194,8 @@ async fn declare(
     request.origin = serde_json::to_vec(&origin).map_err(unavailable)?;
     let mut leader = client.0.lineage.clone();
     let call = tokio::time::timeout(DECLARE_TIME_MAX, Box::pin(leader.declare_origin(request)));
-    match call.await.map_err(|_| unavailable("the leader does not respond"))? {
-        // The manager runs release 0.4.0 or earlier.
-        Err(status) if is_unknown_or_denied(&status) => Ok(pb::OriginVerdict::default()),
-        response => Ok(response.map_err(|status| from_status(&status))?.into_inner()),
-    }
+    let response = call.await.map_err(|_| unavailable("the leader does not respond"))?;
+    Ok(response.map_err(|status| from_status(&status))?.into_inner())
 }
 
 pub(super) async fn on_disk<T: Send + 'static>(

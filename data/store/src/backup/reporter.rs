@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use skep_api::{BackupPlan, CollectMap, ErrorKind, Time};
-use skep_wire::{is_unknown_or_denied, pb};
+use skep_wire::pb;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -135,16 +135,7 @@ impl Reporting {
     }
 
     async fn send(&self, report: pb::CoverageReport) -> Result<pb::CoverageOrders, Status> {
-        let shared = &self.client.0;
-        match shared.coverage.clone().report_coverage(report.clone()).await {
-            // The manager runs release 0.3.0.
-            Err(status) if is_unknown_or_denied(&status) => {
-                let report = report.report.unwrap_or_default();
-                let orders = shared.leader.clone().report_backups(report).await?.into_inner();
-                Ok(pb::CoverageOrders { orders: Some(orders), inventory_accepted: false })
-            }
-            response => Ok(response?.into_inner()),
-        }
+        Ok(self.client.0.coverage.clone().report_coverage(report).await?.into_inner())
     }
 
     fn follow(&self, orders: pb::BackupOrders) {

@@ -58,6 +58,6 @@ impl Home {
         let outcome = Box::pin(run_for_caller(call, stream, options.accepts_extensions)).await?;
         let in_transaction = session.in_transaction();
         let response = Response { in_transaction, ..to_wire(outcome) };
-        write_response(stream, response, &options, session.state).await
+        write_response(stream, response, session.state).await
     }
 }

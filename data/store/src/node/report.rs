@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use skep_api::{Id, StoreRecord};
 use skep_runtime::StoreResult;
-use skep_wire::{from_status, is_unknown_or_denied};
+use skep_wire::from_status;
 use tonic::Code;
 
 use super::NodeStores;
@@ -23,8 +23,6 @@ pub(crate) enum Reported {
     Settled,
     /// The leader waits for another node.
     Undecided,
-    /// A manager of the swarm runs an earlier release.
-    Unsupported,
 }
 
 impl NodeStores {
@@ -41,7 +39,6 @@ impl NodeStores {
             changed.mark_unchanged();
             let retry = match self.report().await {
                 Ok(Reported::Settled) => None,
-                Ok(Reported::Unsupported) => Some(6 * RETRY_MAX),
                 Ok(Reported::Undecided) => Some(pause),
                 Err(error) => {
                     tracing::debug!(%error, "cannot report the stores of this node");
@@ -86,9 +83,6 @@ impl NodeStores {
         let Some(report) = self.catalog.report().await? else { return Ok(Reported::Settled) };
         let response = match Box::pin(leader.report_stores(report)).await {
             Ok(response) => response.into_inner(),
-            Err(status) if is_unknown_or_denied(&status) => {
-                return Ok(Reported::Unsupported);
-            }
             Err(status) => {
                 let error = from_status(&status);
                 if status.code() == Code::InvalidArgument {

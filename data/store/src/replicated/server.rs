@@ -81,9 +81,7 @@ impl Member {
                 return Outcome::Refused;
             }
             match Box::pin(self.lease(id)).await {
-                Ok(lease) => {
-                    *served = ServedSession { session: served.session.successor(state), lease }
-                }
+                Ok(lease) => *served = ServedSession { session: Session::successor(state), lease },
                 Err(error) => return Outcome::Served(Err(error), false),
             }
         }
@@ -109,7 +107,7 @@ impl Member {
             Ok(outcome) => Outcome::Served(outcome, served.session.in_transaction()),
             // Within a transaction, the caller must learn that it has ended.
             Err(Unconfirmed::Discarded(error)) if !is_read && !was_in_transaction => {
-                *served = ServedSession { session: served.session.successor(state), lease: None };
+                *served = ServedSession { session: Session::successor(state), lease: None };
                 Outcome::Served(Err(error), false)
             }
             Err(_) => Outcome::Lost,
@@ -217,7 +215,7 @@ impl Replicas {
                 let is_served = matches!(outcome, Outcome::Served(..));
                 let response = outcome.into_wire(was_in_transaction);
                 let state = session.session.state;
-                let written = write_response(&mut stream, response, &options, state).await;
+                let written = write_response(&mut stream, response, state).await;
                 if written.is_err() || !is_served {
                     // An older node would go on, and commit the rest of its transaction piecemeal.
                     let _ = stream.shutdown().await;

@@ -10,7 +10,7 @@ use skep_api::{Error, ErrorKind, Id, Node, StoreGroup, StoreGroupLeader, StoreGr
 use skep_data_core::copies::{Watermark, is_needed};
 use skep_data_core::member::{Disk, Owner};
 use skep_replication::{CopyFault, MemberStatus, Term};
-use skep_wire::{is_unknown_or_denied, pb};
+use skep_wire::pb;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::index::Index;
@@ -196,10 +196,8 @@ impl Replicas {
         }
         let report = pb::StoreReport { disk_key: Vec::new(), stores };
         let mut managers = self.managers.clone();
-        match timeout(REPORT_TIMEOUT, Box::pin(managers.report_group_copy(report))).await {
-            Ok(Err(status)) => is_unknown_or_denied(&status),
-            response => response.is_ok(),
-        }
+        let response = timeout(REPORT_TIMEOUT, Box::pin(managers.report_group_copy(report))).await;
+        matches!(response, Ok(Ok(_)))
     }
 }
 

@@ -9,15 +9,13 @@ use std::time::Duration;
 
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
-use skep_api::Detail;
 use skep_runtime::{StoreError, StoreResult};
 use skep_wire::pb;
 use skep_wire::pb::store_response::Error as WireError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 
-use super::sql::released::{GUARD_FAILED, call_guarded};
-use super::sql::{STATE_LOST, Session, SessionState};
+use super::sql::{Session, SessionState};
 use crate::call::{
     CALL_TIME_MAX, MESSAGE_BYTES_MAX, Request, Response, check_limits, failed, time_limit,
 };
@@ -41,7 +39,7 @@ pub(crate) const REFUSED: i64 = 1;
 pub(crate) const LOST: i64 = 2;
 const MOVING: i64 = 3;
 
-/// Further fields of a request or a response, which older nodes skip.
+/// Further fields of a request or a response.
 #[derive(Clone, Message)]
 pub(crate) struct Options {
     /// Whether the caller understands [`EXTENSION`].
@@ -50,7 +48,7 @@ pub(crate) struct Options {
     /// That of the guest's connection before the request, or after the response.
     #[prost(message, optional, tag = "1001")]
     state: Option<SessionState>,
-    /// Replaces a request that must not run without `state`, so that an older node refuses it.
+    /// A node of 0.7.0 sends a statement that needs `state` here, instead of in the request.
     #[prost(message, optional, tag = "1002")]
     dependent: Option<pb::SqlStatement>,
 }
@@ -58,10 +56,6 @@ pub(crate) struct Options {
 /// The caller's end of a session on another node.
 pub(crate) struct RemoteSession {
     stream: Box<dyn Stream>,
-    /// The state from earlier sessions that the node has not taken over. Set by the first call.
-    missing: Option<SessionState>,
-    /// Whether the node has reported a state, and so restores it too.
-    restores: bool,
 }
 
 impl Options {
@@ -72,7 +66,7 @@ impl Options {
 
 impl RemoteSession {
     pub(crate) fn new(stream: Box<dyn Stream>) -> Self {
-        Self { stream, missing: None, restores: false }
+        Self { stream }
     }
 
     /// Makes a call, and updates `state`. The caller discards that if the call was refused.
@@ -81,48 +75,10 @@ impl RemoteSession {
         request: Request,
         state: &mut SessionState,
     ) -> io::Result<Response> {
-        let missing = self.missing.get_or_insert(*state);
-        let text = if let Request::Sql(sql) = &request { sql.text.clone() } else { String::new() };
-        let is_lost = missing.is_needed_by(&text);
-        let is_dependent =
-            !self.restores && (is_lost || state.needs_mark(&text) || state.is_needed_by(&text));
-        let (request, dependent) = match request {
-            Request::Sql(sql) if is_dependent => (None, Some(sql)),
-            request => (Some(request), None),
-        };
-        let options = Options { dependent: dependent.clone(), ..Options::with_state(*state) };
-        let (mut response, reported) = exchange(&mut self.stream, request, options).await?;
-        if let Some(reported) = reported {
-            (*state, *missing, self.restores) = (reported, SessionState::default(), true);
-            return Ok(response);
-        }
-        // Nodes up to 0.3.0 report no state, and give a cause only as text.
-        let mut has_run = dependent.is_none();
-        if let Some(sql) = dependent
-            .filter(|_| Detail::of(error_text(&response)) == Some(Detail::UnknownStoreRequest))
-        {
-            if !is_lost {
-                (response, has_run) =
-                    call_guarded(&mut self.stream, sql, state, response.in_transaction).await?;
-            }
-            if is_lost || error_text(&response).contains(GUARD_FAILED) {
-                response.error = Some(WireError::Other(STATE_LOST.to_owned()));
-                return Ok(response);
-            }
-        }
-        if Detail::of(error_text(&response)) == Some(Detail::StoreMoving) {
-            response.number = MOVING;
-        } else if has_run {
-            state.infer(missing, &text, &response);
-        }
+        let options = Options::with_state(*state);
+        let (response, reported) = exchange(&mut self.stream, Some(request), options).await?;
+        *state = reported.unwrap_or(*state);
         Ok(response)
-    }
-}
-
-fn error_text(response: &Response) -> &str {
-    match &response.error {
-        Some(WireError::Other(text)) => text,
-        _ => "",
     }
 }
 
@@ -139,23 +95,17 @@ pub(crate) async fn read_request(
     let request = request.or(options.dependent.take().map(Request::Sql));
     let request = request.ok_or_else(|| failed(UNKNOWN_REQUEST)).and_then(|request| {
         check_limits(&request)?;
-        if let (Request::Sql(sql), None) = (&request, options.state) {
-            session.check_released_call(&sql.text)?;
-        }
         Ok(request)
     });
     Ok((request, options))
 }
 
-/// Responds to a request that had `options` and has left `state`.
+/// Responds to a request that has left `state`.
 pub(crate) async fn write_response(
     stream: &mut impl Stream,
-    mut response: Response,
-    options: &Options,
+    response: Response,
     state: SessionState,
 ) -> io::Result<()> {
-    // Only an open transaction keeps an older node from going on in a new session.
-    response.in_transaction |= options.state.is_none() && state.affects_statements();
     let fields = Options { state: Some(state), ..Options::default() }.encode_to_vec();
     write_with(stream, response, &fields).await
 }

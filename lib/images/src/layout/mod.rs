@@ -95,9 +95,8 @@ pub(crate) struct Layout {
     config_kind: ConfigKind,
     pub(crate) layers: Vec<(Blob, LayerKind)>,
     pub(crate) program: Program,
-    /// Whether it is the CNCF layout without files, which nodes of every version can read.
+    /// Whether it is the CNCF layout without files.
     pub(crate) is_basic: bool,
-    has_standard_form: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -197,7 +196,6 @@ pub(crate) fn read_manifest(bytes: &[u8]) -> Result<Manifest, NotRunnable> {
         config_kind,
         layers,
         program,
-        has_standard_form,
         is_basic: config_kind == ConfigKind::Cncf
             && !has_standard_form
             && matches!(descriptors.as_slice(), [layer] if layer.media_type == LAYER_TYPE),
@@ -223,13 +221,12 @@ impl Layout {
         Some([layer(LayerKind::Wasm)?, layer(LayerKind::Directory)?])
     }
 
-    /// The capabilities that a node needs for this layout.
-    pub(crate) fn capabilities(&self) -> impl Iterator<Item = &'static str> {
-        let of_program = match self.program {
+    /// The name that marks a site or an interpreted app among an image's needs.
+    pub(crate) fn capabilities(&self) -> Option<&'static str> {
+        match self.program {
             Program::Site => Some(capability::STATIC_SITES),
             _ => self.directory().map(|_| capability::INTERPRETERS),
-        };
-        of_program.into_iter().chain(self.has_standard_form.then_some(capability::STANDARD_TYPES))
+        }
     }
 
     /// The sum of the layers' sizes.

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use skep_api::StaticSite;
-use skep_api::capability::SITE_RULES;
 
 use super::spin::SpinApp;
 use super::{Blob, DIRECTORY_TYPE, SITE_CONFIG_TYPE, invalid, standard};
@@ -13,11 +12,14 @@ use crate::artifact::{to_json, write_manifest};
 use crate::files::PackedSite;
 use crate::name::excerpt;
 
+/// The feature of a site with `_headers` or `_redirects`.
+const SITE_RULES: &str = "site-rules";
+
 #[derive(Serialize, Deserialize)]
 struct Config {
     #[serde(flatten)]
     site: StaticSite,
-    /// The capabilities that it needs of a node. Skep 0.4.0 ignores them.
+    /// The features without which it must not be served.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     needs: BTreeSet<String>,
 }
@@ -42,7 +44,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<SpinApp, NotRunnable> {
         let reason = format!("it needs `{}`, which a later version of Skep has", excerpt(name));
         return Err(NotRunnable::Config(reason));
     }
-    let mut spin = SpinApp { needs, ..SpinApp::default() };
+    let mut spin = SpinApp::default();
     spin.app.site = Some(site);
     Ok(spin)
 }

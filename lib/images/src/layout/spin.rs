@@ -98,7 +98,6 @@ fn convert(locked: Locked) -> Result<SpinApp, String> {
             (Some(id), None) => {
                 let index = use_component(&mut spin, &mut unused, &id)?;
                 if wagi_argv.is_some() {
-                    spin.needs.insert(capability::WAGI.to_owned());
                     spin.app.components[index].wagi_argv = wagi_argv;
                 }
                 RouteHandler::Component(index)
@@ -130,7 +129,7 @@ fn convert(locked: Locked) -> Result<SpinApp, String> {
     for (name, Variable { default, secret }) in locked.variables {
         spin.app.variables.insert(name, AppVariable { default, secret });
     }
-    check_routes(&mut spin)?;
+    check_routes(&spin.app)?;
     Ok(spin)
 }
 
@@ -141,9 +140,6 @@ fn use_component(
     id: &str,
 ) -> Result<usize, String> {
     if let Some(component) = unused.remove(id) {
-        if component.host_requirements.contains_key(MIDDLEWARE) {
-            spin.needs.insert(capability::MIDDLEWARE.to_owned());
-        }
         let converted = convert_component(component, &mut spin.inline)
             .map_err(|reason| format!("component `{}` {reason}", excerpt(id)))?;
         spin.app.components.push(converted);
@@ -176,20 +172,15 @@ fn convert_events(
     Ok(())
 }
 
-/// Refuses an invalid pattern, and records what the routes need of a node.
-fn check_routes(SpinApp { app, needs, .. }: &mut SpinApp) -> Result<(), String> {
+/// Refuses an invalid pattern.
+fn check_routes(app: &App) -> Result<(), String> {
     for route in &app.routes {
         let pattern = RoutePattern::parse(&format!(
             "{}/{}",
             app.base_path,
             route.pattern.trim_start_matches('/')
         ));
-        if pattern.map_err(|error| error.message)?.splits_segments() {
-            needs.insert(capability::ROUTE_PATTERNS.to_owned());
-        }
-    }
-    if app.components.is_empty() {
-        needs.insert(capability::STATIC_APPS.to_owned());
+        pattern.map_err(|error| error.message)?;
     }
     Ok(())
 }

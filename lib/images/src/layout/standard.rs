@@ -112,7 +112,6 @@ mod tests {
             let (before, after) = (layout(&own), layout(&manifest));
             assert_eq!((&after.layers, after.program), (&before.layers, before.program));
             assert_eq!(after.config.digest, digest_of(&config));
-            assert!(after.capabilities().any(|name| name == capability::STANDARD_TYPES));
             assert_eq!(convert(&manifest, &config), None);
 
             // A released node ignores the annotation.

@@ -25,7 +25,6 @@ use crate::layout::{
     read_manifest, site,
 };
 use crate::name::excerpt;
-use crate::released::need_of_files;
 use crate::{ImageError, NotRunnable, ProcessDefaults, Transfer};
 
 /// How deep indexes may be nested. `docker save` nests two.
@@ -178,7 +177,6 @@ impl Inner {
         let unpacked_size = Some(runnable.unpacked_size).filter(|size| *size > 0);
         let mounted = runnable.mount.as_ref().map_or(0, |(_, layer)| layer.size);
         let shared = |[wasm, deps]: [Blob; 2]| (Key(deps.digest), wasm.size + deps.size + mounted);
-        let of_files = crate::blobs::blocking(move || need_of_files(&runnable)).await;
         self.check_offer(offer, unpacked_size.unwrap_or(0))?;
         let findings = match &offer.spin {
             Some(spin) => self.examine_app(&offer.name, &spin.app).await?,
@@ -202,7 +200,7 @@ impl Inner {
             unpacked_size,
             base: offer.layout.base().map(shared),
             listed_by: offer.listed_by.map(Key),
-            needs: offer.needs().chain(of_files).collect(),
+            needs: offer.needs().collect(),
             triggers: offer
                 .spin
                 .as_ref()

@@ -4,7 +4,7 @@ use skep_api::{TriggerKind, TriggerSummary, capability};
 
 use super::ingest::Offer;
 use super::{ImageStore, Inner};
-use crate::component::{PREVIEW1, PREVIEW1_START, entry_of};
+use crate::component::{PREVIEW1, PREVIEW1_START};
 use crate::index::Key;
 use crate::name::ImageName;
 
@@ -16,7 +16,7 @@ const CLAIMED_MAX: usize = 64;
 pub struct Requirements {
     /// The imports of all its components.
     pub imports: Vec<String>,
-    /// Whether it has a layout, files or a library module that nodes below feature level 4 refuse.
+    /// Whether it needs the capability `apps`: for its layout, its files or a library module.
     pub needs_new_node: bool,
     /// The [capabilities](skep_api::capability) that it needs besides its imports.
     pub needs: Vec<String>,
@@ -28,16 +28,6 @@ impl Requirements {
     fn of(imports: &[String], exports: &[String]) -> Self {
         let is_library = exports != [PREVIEW1_START] && imports.iter().any(|name| name == PREVIEW1);
         let mut needs = Vec::new();
-        if imports.iter().chain(exports).any(|name| name.contains("@0.2.0-rc-2023-")) {
-            needs.push(capability::WASI_2023.to_owned());
-        }
-        if exports.iter().any(|name| name == "fermyon:spin/inbound-http") {
-            needs.push(capability::INBOUND_HTTP.to_owned());
-        }
-        let runs_0_3 = entry_of(exports).is_some_and(|run| run.starts_with("wasi:cli/run@0.3."));
-        if runs_0_3 && exports.iter().any(|name| name.starts_with("wasi:cli/run@0.2.")) {
-            needs.push(capability::RUN_0_3_FIRST.to_owned());
-        }
         if TriggerKind::is_library(exports) {
             needs.push(capability::INVOKE.to_owned());
         }
@@ -80,26 +70,5 @@ impl Inner {
             claimed.pop_front();
         }
         claimed.push_back((offer.digest, requirements));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_command_with_two_entries_needs_a_node_that_calls_the_right_one() {
-        let (old, new) = ("wasi:cli/run@0.2.6", "wasi:cli/run@0.3.0");
-        for (exports, needs) in [
-            (&[old, new][..], &[capability::RUN_0_3_FIRST][..]),
-            (&[old], &[]),
-            (&[new], &[]),
-            (&[old, new, "wasi:http/handler@0.3.0"], &[]),
-        ] {
-            let exports: Vec<_> = exports.iter().map(|&name| name.to_owned()).collect();
-            let found = Requirements::of(&[], &exports);
-            assert_eq!(found.needs, needs, "{exports:?}");
-            assert_eq!(found.needs_new_node, !needs.is_empty());
-        }
     }
 }

@@ -1,7 +1,7 @@
-//! The calls that place stores on nodes, beyond those of the released `Stores` service.
+//! The calls that place stores on nodes.
 
 use futures_util::StreamExt;
-use skep_api::{Error, ErrorKind, Result, StoreHome, StoreRecord, capability};
+use skep_api::{Error, ErrorKind, Result, StoreHome, StoreRecord};
 use skep_manager_core::{StoreCopy, StoreName};
 use skep_wire::{pb, to_status};
 use tonic::Request;
@@ -63,12 +63,7 @@ impl StoreService {
         record: StoreRecord,
         successor: Option<StoreRecord>,
     ) -> Result<RunningJob> {
-        let view = self.control.view();
-        let node = &ready_node(&view, record)?.description;
-        if !node.has(capability::STORE_CATALOG) {
-            let message = format!("node {} needs an upgrade to stream a store", node.hostname);
-            return Err(Error::new(ErrorKind::Unimplemented, message));
-        }
+        ready_node(&self.control.view(), record)?;
         self.start(record, Job::Send { from: record, successor }).await
     }
 

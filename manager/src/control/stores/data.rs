@@ -2,7 +2,7 @@
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use prost::Message;
-use skep_api::{Error, ErrorKind, Result, StoreRecord, capability};
+use skep_api::{Error, ErrorKind, Result, StoreRecord};
 use skep_manager_core::{StoreName, View, note_action};
 use skep_wire::pb::access_store::Access;
 use skep_wire::pb::store_data_server::{StoreData, StoreDataServer};
@@ -79,14 +79,7 @@ impl StoreService {
             _ => name.find(&view)?,
         };
         let view = self.control.view();
-        let node = &ready_node(&view, record)?.description;
-        if !node.has(capability::STORE_CATALOG) {
-            let host = &node.hostname;
-            let message =
-                format!("the store's home node {host} runs a release that lacks this command");
-            return Err(Error::new(ErrorKind::FailedPrecondition, message)
-                .hint("upgrade that node, or read the data with `skep store export`"));
-        }
+        ready_node(&view, record)?;
         if let Some(change) = change {
             self.audit(format!("{change} store {}", name.display(&view))).await?;
         }

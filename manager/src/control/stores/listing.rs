@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use prost::Message;
-use skep_api::{CollectMap, Id, Node, NodeState, StoreHome, StoreRecord, capability};
+use skep_api::{CollectMap, Id, Node, NodeState, StoreHome, StoreRecord};
 use skep_manager_core::replication::job_node;
 use skep_manager_core::{StoreCopy, StoreName, View};
 use skep_wire::pb;
@@ -100,9 +100,7 @@ fn missing_stores(
 }
 
 fn can_list(view: &View, node: Id<Node>) -> bool {
-    view.node(node).is_some_and(|node| {
-        node.status.state == NodeState::Ready && node.description.has(capability::STORE_CATALOG)
-    })
+    view.node(node).is_some_and(|node| node.status.state == NodeState::Ready)
 }
 
 fn find(probed: &Probed, record: StoreRecord) -> Option<&pb::StoreFiles> {
@@ -124,10 +122,6 @@ fn details(
         Some(files) if files.fence.is_some() => State::Moving,
         Some(_) => State::Available,
         None if probed.contains_key(&record.home()) => State::Missing,
-        // A released node cannot be asked.
-        None if info.available && record.home().node().is_some_and(|it| !can_list(view, it)) => {
-            State::Available
-        }
         None => State::Unavailable,
     };
     if state == State::Missing {

@@ -1,10 +1,8 @@
 //! Receives the nodes' reports of the store directories that they hold.
 
-use skep_api::{
-    CollectMap, Error, ErrorKind, Id, Node, Result, StoreHome, StoreIdentity, StoreRecord,
-};
+use skep_api::{CollectMap, Error, Id, Node, Result, StoreHome, StoreIdentity, StoreRecord};
 use skep_data_core::placement::is_refusal;
-use skep_manager_core::{Change, HeldStore, STORE_CATALOG_LEVEL, StoreReport, View};
+use skep_manager_core::{Change, HeldStore, StoreReport, View};
 use skep_wire::{pb, to_status};
 use tonic::Request;
 
@@ -62,10 +60,6 @@ impl StoreService {
         report: impl FnOnce(Vec<HeldStore>) -> StoreReport + Send,
     ) -> Result<pb::StoreReportResponse> {
         let view = self.control.view();
-        if view.level() < STORE_CATALOG_LEVEL {
-            let message = format!("store reports need feature level {STORE_CATALOG_LEVEL}");
-            return Err(Error::new(ErrorKind::Unimplemented, message));
-        }
         if view.is_home_removed(home) {
             return Err(Error::not_found("node not found"));
         }

@@ -223,7 +223,6 @@ fn config(links: &Switchboard, dir: &Path, n: u8) -> ManagerConfig {
         images: Arc::new(NoImages),
         dial: Arc::new(links.dial(n)),
         unlock_key: None,
-        level: crate::FEATURE_LEVEL,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Everything that a manager reads from disks, peers and users, with mutated input.
 
 use prost::Message;
-use skep_manager_core::{FEATURE_LEVEL, Store};
+use skep_manager_core::Store;
 use skep_wire::RequestSchema;
 
 use super::*;
@@ -48,7 +48,7 @@ fn fuzz_backups() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     skep_fuzz::bytes(&[&file], |bytes| {
         let input = std::io::Cursor::new(bytes.to_vec());
-        let opened = runtime.block_on(Backup::open(input, &key.reveal(), FEATURE_LEVEL)).is_ok();
+        let opened = runtime.block_on(Backup::open(input, &key.reveal())).is_ok();
         assert_eq!(opened, bytes.starts_with(&file));
         opened
     });

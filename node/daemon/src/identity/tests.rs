@@ -116,7 +116,6 @@ impl Swarm {
             store: store(dir.path()),
             images: Arc::new(NoImages),
             dial: Arc::new(NoPeers),
-            level: skep_manager::FEATURE_LEVEL,
         };
         let manager = Manager::bootstrap(config, genesis).await.expect("founded");
         Self { dir, manager }

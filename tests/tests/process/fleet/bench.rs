@@ -8,7 +8,6 @@ use anyhow::{Context, Result};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use skep_tests::memory_kb;
 
-use super::DELTAS;
 use super::harness::Fleet;
 use crate::cpu_time::cpu_seconds;
 
@@ -28,7 +27,7 @@ fn cost_by_number_of_nodes() -> Result<()> {
         let nodes = nodes.parse().context("SKEP_FLEET_NODES is a list of numbers")?;
         println!("\n{nodes} nodes");
         let mut fleet = Fleet::start(3, "1s")?;
-        fleet.add(nodes, DELTAS)?;
+        fleet.add(nodes)?;
         fleet.deploy(nodes)?;
         std::thread::sleep(IDLE);
         idle(fleet.managers[leader(&fleet)?].pid()?)?;

@@ -64,8 +64,8 @@ impl Fleet {
         Ok(daemon)
     }
 
-    /// Adds agents of that feature level, and waits for their sessions.
-    pub(super) fn add(&mut self, count: usize, level: u32) -> Result<()> {
+    /// Adds agents and waits for their sessions.
+    pub(super) fn add(&mut self, count: usize) -> Result<()> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(self.query("swarm ca")?.as_bytes())?)?;
         let provider = Arc::new(skep_tls::provider());
@@ -93,7 +93,7 @@ impl Fleet {
             let agent = Agent {
                 index,
                 tls: Arc::new(tls.clone().with_client_auth_cert(chain, key)?),
-                registration: self.registration(&issued.node_id, level)?,
+                registration: self.registration(&issued.node_id)?,
                 decodes: index < DECODING_AGENTS,
                 received: watch::Sender::default(),
             };
@@ -141,7 +141,7 @@ impl Fleet {
         Ok(format!("join --token {token} {}", self.addresses[0]))
     }
 
-    fn registration(&self, node: &str, level: u32) -> Result<pb::SessionRequest> {
+    fn registration(&self, node: &str) -> Result<pb::SessionRequest> {
         let description = pb::NodeDescription {
             hostname: node.to_owned(),
             os: "linux".to_owned(),
@@ -149,7 +149,7 @@ impl Fleet {
             nano_cpus: 4_000_000_000,
             memory_bytes: 4 << 30,
             platforms: vec!["wasip1".to_owned(), "wasip2".to_owned()],
-            level,
+            level: skep_api::membership::FEATURE_LEVEL,
             ..Default::default()
         };
         Ok(pb::SessionRequest {

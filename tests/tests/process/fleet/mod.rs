@@ -8,15 +8,10 @@ use skep_tests::wait_for;
 
 use self::harness::Fleet;
 
-/// The feature levels of the first release, and of nodes that read deltas.
-const RELEASED: u32 = 3;
-const DELTAS: u32 = 4;
-
 #[test]
-fn one_more_replica_is_a_small_delta_and_a_whole_table_for_a_released_node() -> Result<()> {
+fn one_more_replica_is_a_small_delta() -> Result<()> {
     let mut fleet = Fleet::start(1, "5m")?;
-    fleet.add(1, RELEASED)?;
-    fleet.add(4, DELTAS)?;
+    fleet.add(5)?;
     fleet.skep(&format!("node update --availability pause {}", fleet.agents[1].0))?;
     fleet.deploy(200)?;
     for replicas in [201, 200] {
@@ -25,7 +20,6 @@ fn one_more_replica_is_a_small_delta_and_a_whole_table_for_a_released_node() -> 
         fleet.wait_routed(replicas)?;
         let after = fleet.received();
         assert_eq!(after[0].route, after[1].route);
-        assert_eq!(after[0].packed_items, 0);
         let bytes = after[1].bytes - before[1].bytes;
         assert!(bytes < 300, "{bytes} bytes");
     }
@@ -36,7 +30,7 @@ fn one_more_replica_is_a_small_delta_and_a_whole_table_for_a_released_node() -> 
 fn a_follower_forwards_more_streams_than_http2_allows_by_default() -> Result<()> {
     let mut fleet = Fleet::start(2, "5m")?;
     fleet.addresses.remove(0);
-    fleet.add(80, DELTAS)?;
+    fleet.add(80)?;
     assert!(fleet.query("node ls -q")?.lines().count() >= 82);
     Ok(())
 }

@@ -15,7 +15,7 @@ const FILTERED: &str = "
     GET /secrets | GET /configs | GET /networks | GET /volumes | GET /images/json
     GET /containers/json | GET /events?since=1&until=NOW
     POST /networks/prune | POST /containers/prune | POST /build/prune
-    GET /api/session | GET /api/configs | GET /api/secrets | GET /api/images | GET /api/volumes
+    GET /api/session | GET /api/configs | GET /api/secrets | GET /api/images
     GET /api/routes | GET /api/tenants | GET /api/tenants/usage | GET /api/live
     GET /api/me?app=a | GET /api/stacks | GET /api/stores | GET /api/live?poll=true
     GET /api/visitors | GET /api/visitors/download | GET /api/visitors/upstreams?stack=neighbour

@@ -11,10 +11,10 @@ use std::time::Duration;
 use futures_util::TryStreamExt;
 use quinn::{Endpoint, EndpointConfig};
 use skep_api::{Id, Node};
+use skep_wire::pb;
 use skep_wire::pb::relay_client::RelayClient;
 use skep_wire::pb::relay_frame::Content;
 use skep_wire::pb::relay_invitation::Via;
-use skep_wire::{is_unknown_or_denied, pb};
 use skep_worker_core::Contact;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -35,9 +35,8 @@ const TUNNEL_TIMEOUT: Duration = Duration::from_secs(15);
 const DIRECT_RETRY: Duration = Duration::from_secs(60);
 /// Invitations that are handled at once; each costs a handshake.
 const INVITATIONS_MAX: usize = 64;
-/// The pause before listening again, and the pause if the managers are too old to relay.
+/// The pause before listening again.
 const LISTEN_RETRY: Duration = Duration::from_secs(1);
-const UNSUPPORTED_RETRY: Duration = Duration::from_secs(300);
 
 /// This node's connections to the relay.
 pub(super) struct Relay {
@@ -58,11 +57,8 @@ impl Links {
         let links = self.clone();
         tokio::spawn(skep_api::boxed(self.0.stop.clone().run_until_cancelled_owned(async move {
             while contact.wait_for(|contact| *contact == Contact::Managed).await.is_ok() {
-                let pause = match links.listen(client.clone()).await {
-                    Err(status) if is_unknown_or_denied(&status) => UNSUPPORTED_RETRY,
-                    _ => LISTEN_RETRY,
-                };
-                let _ = timeout(pause, contact.changed()).await;
+                let _ = links.listen(client.clone()).await;
+                let _ = timeout(LISTEN_RETRY, contact.changed()).await;
             }
         })));
     }

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_api::{Id, Service, Time};
+use skep_wire::pb;
 use skep_wire::pb::retained_logs_client::RetainedLogsClient;
-use skep_wire::{is_unknown_call, pb};
 use skep_worker_core::LOG_AGE_MAX;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
@@ -19,7 +19,7 @@ use super::retention::COALESCE;
 /// Most failures end the session, and the next session reports at once.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Reports for as long as it is polled, unless the leader is of a release without this call.
+/// Reports for as long as it is polled.
 pub(super) async fn keep_reporting(logs: Logs, channel: Channel) {
     let mut changed = logs.0.changed.subscribe();
     loop {
@@ -32,7 +32,6 @@ pub(super) async fn keep_reporting(logs: Logs, channel: Channel) {
         tokio::select! {
             () = outdated => {}
             ended = report(&logs, channel.clone(), &reported) => match ended {
-                Err(status) if is_unknown_call(&status) => return,
                 Err(_) => sleep(RETRY_DELAY).await,
                 Ok(()) => sleep(COALESCE).await,
             }

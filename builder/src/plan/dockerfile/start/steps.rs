@@ -9,7 +9,6 @@
 
 use std::path::Path;
 
-use skep_api::levels::CHILDREN_LEVEL;
 use skep_api::variables::{SKEP_CREATE_DIRECTORIES, SKEP_ENTRY_SCRIPT};
 use skep_api::{CollectMap, EntryScript};
 
@@ -310,11 +309,7 @@ impl Planner<'_> {
             (origin.clone(), format!("`{}`", step.shown()))
         });
         report.choose("entry script", format!("runs in each task, for {cause}"), &origin);
-        let mut text = format!("{origin}: the entry script runs at each task's start, for {cause}");
-        // A deploy checks that, but an image can reach any swarm.
-        if self.service.name.is_empty() {
-            text += &format!("; a swarm below feature level {CHILDREN_LEVEL} would skip it");
-        }
+        let text = format!("{origin}: the entry script runs at each task's start, for {cause}");
         report.note(text);
     }
 

@@ -6,7 +6,7 @@
 //! | `call` | one call: the kind of its text, and its cancellation |
 //! | `connection`, `pool` | SQLite's connections, which sessions borrow |
 //! | `counters` | `last_insert_rowid()` and `changes()`, which belong to the session |
-//! | `state`, `released` | what a connection carries to its next session; the same with older nodes |
+//! | `state` | what a connection carries to its next session |
 //! | `inline` | short reads on the caller's thread |
 //! | `batch` | concurrent writes in one commit |
 //!
@@ -19,7 +19,6 @@ mod connection;
 mod counters;
 mod inline;
 mod pool;
-pub(super) mod released;
 mod session;
 mod state;
 

@@ -39,8 +39,6 @@ pub(crate) struct Session {
     reads_inline: bool,
     /// As of the last completed call. It outlives `guest` and `pipe`.
     pub(crate) state: SessionState,
-    /// Whether an older node has tried an insert in this session.
-    pub(super) has_inserted: bool,
 }
 
 struct Guest {
@@ -60,8 +58,8 @@ impl Session {
     }
 
     /// A session that takes over from one with this state.
-    pub(crate) fn successor(&self, state: SessionState) -> Self {
-        Self { state, has_inserted: self.has_inserted, ..Self::default() }
+    pub(crate) fn successor(state: SessionState) -> Self {
+        Self { state, ..Self::default() }
     }
 
     pub(crate) fn in_transaction(&self) -> bool {

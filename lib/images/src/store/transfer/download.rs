@@ -1,7 +1,5 @@
 //! Downloads from managers.
 
-mod released;
-
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -9,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use skep_api::{Bytes, Digest, Error, ErrorKind, ImageInfo, Result};
-use skep_wire::{from_status, is_unknown_call, pb};
+use skep_wire::{from_status, pb};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Mutex, Semaphore};
 use tonic::transport::Channel;
@@ -131,9 +129,6 @@ impl Downloader {
         let payload = loop {
             match in_time(self.peer.open(download.request.clone())).await {
                 Ok(payload) if payload.pending => download.progressed = Instant::now(),
-                Err(status) if is_unknown_call(&status) => {
-                    return Ok(self.stream(download).await?);
-                }
                 result => break result?,
             }
         };
@@ -222,7 +217,6 @@ impl Downloader {
             let data = data.map_err(|status| match status.code() {
                 // The connection now leads to another manager, or to one that has restarted.
                 Code::NotFound => Failure::Interrupted(unavailable(status.message())),
-                _ if is_unknown_call(&status) => Failure::Interrupted(from_status(&status)),
                 _ => status.into(),
             })?;
             if data.is_empty() || file.write(&data).await.map_err(Error::from)?.is_err() {

@@ -1,10 +1,7 @@
 //! The calls that a download makes.
 
 use async_trait::async_trait;
-use futures_util::StreamExt;
-use futures_util::stream::BoxStream;
 use skep_wire::pb;
-use skep_wire::pb::blobs_client::BlobsClient;
 use skep_wire::pb::transfers_client::TransfersClient;
 use tonic::transport::Channel;
 use tonic::{Code, Result, Status};
@@ -15,12 +12,7 @@ pub(super) trait Peer: Send + Sync {
     async fn open(&self, request: pb::OpenTransferRequest) -> Result<pb::TransferPayload>;
 
     async fn read(&self, request: pb::ReadTransferRequest) -> Result<Vec<u8>>;
-
-    /// The plain stream that managers of the first release offer instead.
-    async fn stream(&self, request: pb::GetBlobRequest) -> Result<Pieces>;
 }
-
-pub(super) type Pieces = BoxStream<'static, Result<pb::BlobPiece>>;
 
 #[async_trait]
 impl Peer for Channel {
@@ -30,10 +22,6 @@ impl Peer for Channel {
 
     async fn read(&self, request: pb::ReadTransferRequest) -> Result<Vec<u8>> {
         Ok(TransfersClient::new(self.clone()).read(request).await?.into_inner().data)
-    }
-
-    async fn stream(&self, request: pb::GetBlobRequest) -> Result<Pieces> {
-        Ok(BlobsClient::new(self.clone()).get(request).await?.into_inner().boxed())
     }
 }
 

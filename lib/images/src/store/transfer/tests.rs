@@ -7,12 +7,11 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures_util::{StreamExt, stream};
 use skep_api::{Bytes, Digest, ImageInfo};
 use skep_wire::{pb, to_status};
 use tonic::{Result, Status};
 
-use super::peer::{Peer, Pieces};
+use super::peer::Peer;
 use super::{Downloader, Outbox};
 use crate::blobs::digest_of;
 use crate::{ImageError, ImageStore, ImagesConfig, Silent};
@@ -24,7 +23,6 @@ struct Link {
     sent: Arc<AtomicU64>,
     /// One range fails when this much was sent.
     cut_at: Arc<AtomicU64>,
-    is_first_release: bool,
 }
 
 fn digest(bytes: &[u8]) -> Digest {
@@ -34,9 +32,6 @@ fn digest(bytes: &[u8]) -> Digest {
 #[async_trait]
 impl Peer for Link {
     async fn open(&self, request: pb::OpenTransferRequest) -> Result<pb::TransferPayload> {
-        if self.is_first_release {
-            return Err(Status::unimplemented(""));
-        }
         let (image, blob) = (digest(&request.image), digest(&request.blob));
         let base = request.base_images.first();
         let base = base.and_then(|base| self.manager.counterpart(image, blob, digest(base)));
@@ -57,11 +52,6 @@ impl Peer for Link {
         let data = self.outbox.read(&request).await.map_err(|error| to_status(&error))?;
         self.sent.fetch_add(data.len() as u64, Relaxed);
         Ok(data)
-    }
-
-    async fn stream(&self, request: pb::GetBlobRequest) -> Result<Pieces> {
-        let data = fs::read(self.manager.blob(&digest(&request.blob)).unwrap()).unwrap();
-        Ok(stream::iter([Ok(pb::BlobPiece { data })]).boxed())
     }
 }
 
@@ -87,7 +77,7 @@ async fn setup() -> (tempfile::TempDir, Link, [ImageInfo; 2]) {
     };
     let images = [load("app:1").await, load("app:1.1").await];
     let (outbox, sent, cut_at) = (manager.outbox(), Arc::default(), Arc::new(u64::MAX.into()));
-    (root, Link { manager, outbox, sent, cut_at, is_first_release: false }, images)
+    (root, Link { manager, outbox, sent, cut_at }, images)
 }
 
 fn request(image: &ImageInfo, bases: &[&ImageInfo]) -> pb::OpenTransferRequest {
@@ -182,13 +172,11 @@ async fn code_is_a_delta_against_a_file_with_another_proof() {
 }
 
 #[tokio::test]
-async fn a_manager_with_a_full_disk_or_of_the_first_release_sends_plain_content() {
-    let (root, mut link, [old, new]) = setup().await;
+async fn a_manager_with_a_full_disk_sends_plain_content() {
+    let (root, link, [old, _]) = setup().await;
     link.manager.set_disk_reserve(Bytes(u64::MAX));
     let sent = link.download(root.path(), request(&old, &[]), Duration::ZERO).await.unwrap();
     assert!(sent > old.size.0, "{sent}");
-    link.is_first_release = true;
-    link.download(root.path(), request(&new, &[&old]), Duration::ZERO).await.unwrap();
 }
 
 #[tokio::test]
