@@ -12,7 +12,7 @@ use skep_manager_core::backup::{
     BackupSettings, fork, lose_nodes, lose_unlisted_store, revoke_again, start_rebuild,
 };
 use skep_manager_core::problems::Webhook;
-use skep_manager_core::{Change, FEATURE_LEVEL, Object, View};
+use skep_manager_core::{Change, Object, View};
 
 use super::{
     Founded, Genesis, Manager, ManagerConfig, first_node, found, io_error, keep, new_member,
@@ -40,7 +40,6 @@ impl Manager {
         force_new_cluster(&db, new_member(&mut ids, "").id).map_err(not_started)?;
         let db = Arc::into_inner(db).ok_or_else(|| Error::internal("the database is in use"))?;
         let founded = found((db, ring), &config, StartMode::Restart).await?;
-        founded.write_first(founded.own_level()).await?;
         let changes = founded.sole_member_changes(None);
         founded.write_first(changes).await?;
         let manager = Self::start(config, founded)?;
@@ -70,7 +69,6 @@ impl Manager {
         let keeps = backup.keeps_credentials;
         drop(backup);
         let founded = found((db, ring), &config, StartMode::Restart).await?;
-        founded.write_first(founded.own_level()).await?;
         let own = first_node(config.node, member.id, genesis);
         let mut changes = founded.sole_member_changes(Some(own));
         let set = ids.next::<Backup>().to_string();
@@ -114,13 +112,9 @@ impl Founded {
     pub(super) async fn finish_recovery(&self) {
         let (group, view) = (&self.group, self.group.reader().view());
         let seat = view.node(group.member.node).and_then(|node| node.seat.as_ref());
-        let finish = async {
-            group.propose(self.own_level()).await?;
-            group.propose(self.sole_member_changes(None)).await
-        };
         if group.is_alone()
             && seat.is_some_and(|seat| seat.raft_id != group.member.id)
-            && let Err(error) = Box::pin(finish).await
+            && let Err(error) = Box::pin(group.propose(self.sole_member_changes(None))).await
         {
             tracing::error!(%error, "run `skep swarm init --force-new-cluster` again");
         }
@@ -128,14 +122,6 @@ impl Founded {
 
     fn view(&self) -> View {
         self.group.reader().view()
-    }
-
-    /// Raises the feature level to that of this manager, which is now the only one. The reconciler
-    /// would do so too late for the survey of the stores, which needs the level in an earlier entry.
-    fn own_level(&self) -> Vec<Change> {
-        Vec::from_iter(
-            (FEATURE_LEVEL > self.view().level()).then_some(Change::Level(FEATURE_LEVEL)),
-        )
     }
 
     /// Writes before the manager serves any request. After a failure, the group is stopped.

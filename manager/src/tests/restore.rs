@@ -19,6 +19,16 @@ async fn backup(world: &World, key: &str) -> (Vec<u8>, String) {
     (file, first.key)
 }
 
+/// Stops `world`, and restores its backup as if a release of that feature level had written it.
+async fn restore_at_level(world: World, level: u32, dir: &Path) -> Manager {
+    let (file, key) = backup(&world, "").await;
+    world.manager.shutdown().await;
+    let mut opened = Backup::open(std::io::Cursor::new(file), &key).await.expect("opens");
+    let state = pb::Snapshot::decode(opened.snapshot.as_slice()).expect("a snapshot");
+    *opened.snapshot = pb::Snapshot { level, ..state }.encode_to_vec();
+    Manager::restore(config(dir), opened, Genesis::default()).await.expect("restored")
+}
+
 #[tokio::test]
 async fn a_backup_is_a_swarm_again_with_its_authority_and_continues_from_there() {
     let world = World::new().await;
@@ -65,15 +75,9 @@ async fn the_backup_of_an_earlier_release_makes_new_stores_wait_for_absent_nodes
     absent.description.hostname = "absent".to_owned();
     let joined = Change::Create(skep_manager_core::Object::Node(absent));
     world.manager.group.propose(vec![joined]).await.expect("written");
-    let (file, key) = backup(&world, "").await;
-    world.manager.shutdown().await;
 
     let dir = tempfile::tempdir().expect("a directory");
-    let mut opened = Backup::open(std::io::Cursor::new(file), &key).await.expect("opens");
-    let state = pb::Snapshot::decode(opened.snapshot.as_slice()).expect("a snapshot");
-    *opened.snapshot = pb::Snapshot { level: 4, ..state }.encode_to_vec();
-    let restored = Manager::restore(config(dir.path()), opened, Genesis::default());
-    let manager = restored.await.expect("restored");
+    let manager = restore_at_level(world, 4, dir.path()).await;
     let store = skep_manager_core::StoreName::parse("shop/default").expect("a name");
     let error = store.admit_first_use(&manager.view()).expect_err("a node is absent");
     assert!(error.message.contains("absent"), "{error}");
@@ -82,8 +86,8 @@ async fn the_backup_of_an_earlier_release_makes_new_stores_wait_for_absent_nodes
 
 #[tokio::test]
 async fn a_manager_refuses_the_data_and_the_peers_of_a_later_feature_level() {
-    let (World { manager, dir, .. }, later) = (World::new().await, FEATURE_LEVEL + 1);
-    manager.group.propose(vec![Change::Level(later)]).await.expect("written");
+    let (dir, later) = (tempfile::tempdir().expect("a directory"), FEATURE_LEVEL + 1);
+    let manager = restore_at_level(World::new().await, later, dir.path()).await;
     let join = pb::JoinRequest { raft_id: 2, addr: "192.0.2.9:2377".into(), level: FEATURE_LEVEL };
     let joining = manager.group.add_member(node(), join).await.expect_err("refused");
     let following = manager.group.member.check_level(later).expect_err("refused");

@@ -152,7 +152,7 @@ async fn a_spin_app_has_routes_variables_and_files_for_each_component() {
 }
 
 #[tokio::test]
-async fn a_spin_app_names_what_it_needs_of_a_node() {
+async fn a_spin_app_for_http_needs_no_capability_besides_its_imports() {
     let needs = async |repository: Repository| {
         let (test, image) = fetched(&repository).await;
         assert_eq!(test.store.components(&image.digest).len(), image.parts.len());
@@ -163,10 +163,10 @@ async fn a_spin_app_names_what_it_needs_of_a_node() {
         app["components"][0]["host_requirements"] = json!({"middleware": "required"});
         app["triggers"][1]["trigger_config"]["route"] = json!("/:name.json");
     });
-    assert_eq!(needs(newer).await, ["middleware", "route-patterns"]);
+    assert_eq!(needs(newer).await, [""; 0]);
     let config = json!({"route": "/", "static_response": {}});
     let triggers = json!([{"trigger_type": "http", "trigger_config": config}]);
-    assert_eq!(needs(spin_app(|app| app["triggers"] = triggers)).await, ["static-apps"]);
+    assert_eq!(needs(spin_app(|app| app["triggers"] = triggers)).await, [""; 0]);
 }
 
 #[tokio::test]

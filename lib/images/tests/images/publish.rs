@@ -187,8 +187,7 @@ async fn an_image_that_a_strict_registry_refuses_arrives_with_standard_types() {
         let (other, copied) = (TestStore::new(plain()), format!("{}/web:1", copy.host));
         let image = Box::pin(other.store.pull(&copied, &Auth::FromConfig, &Silent)).await;
         assert_eq!(image.expect("pulled").digest.to_string(), pushed);
-        let mut needs = test.store.requirements(&name).expect("known").needs;
-        needs.push("standard-types".to_owned());
+        let needs = test.store.requirements(&name).expect("known").needs;
         assert_eq!(other.store.requirements(&copied).expect("known").needs, needs);
         let own = test.store.runnable(&name).await.expect("unpacked");
         let pulled = other.store.runnable(&copied).await.expect("unpacked");

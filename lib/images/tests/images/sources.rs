@@ -140,8 +140,7 @@ async fn a_sites_rules_are_stored_hidden_and_without_passwords() {
     write("index.html", "home");
     write("_redirects", "/old /\n/absent/* /index.html 404!");
     let open = load(&test, "site:1", &image).await;
-    // It keeps the media types that Skep 0.4.0 reads.
-    assert_eq!(needs("site:1"), ["site-rules", "static-sites"]);
+    assert_eq!(needs("site:1"), ["static-sites"]);
 
     write("_headers", "/*\r\n  Basic-Auth: ann:sesame");
     write("_headers.gz", "sesame");
@@ -156,7 +155,7 @@ async fn a_sites_rules_are_stored_hidden_and_without_passwords() {
     let sources = test.store.sources(saved).await.expect("editable");
     assert_eq!(test.store.load_sources(sources).await.expect("saved").digest, saved);
     for name in [built.digest.to_string(), saved.to_string()] {
-        assert_eq!(needs(&name), ["site-rules", "static-sites", "standard-types"]);
+        assert_eq!(needs(&name), ["static-sites"]);
         let files = stored(&test.store.runnable(&name).await.expect("unpacked"));
         assert!(files.keys().eq([".skep_headers", ".skep_redirects", "index.html"]), "{files:?}");
         let headers = &files[".skep_headers"];

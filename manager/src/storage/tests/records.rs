@@ -40,8 +40,11 @@ fn a_log_with_a_damaged_record_is_refused_and_not_touched() {
 
 #[test]
 fn a_record_of_a_later_level_is_not_reported_as_damaged() {
-    let changes = vec![Change::Level(FEATURE_LEVEL + 1), Change::Create(damaged_settings())];
-    let later = log_entry_to_pb(&entry(1, changes));
+    let mut later = log_entry_to_pb(&entry(1, vec![Change::Create(damaged_settings())]));
+    let Some(skep_wire::pb::log_entry::Payload::Normal(normal)) = &mut later.payload else {
+        panic!("not a normal entry")
+    };
+    normal.level = FEATURE_LEVEL + 1;
     let dir = tempfile::tempdir().expect("a directory");
     create(dir.path()).write(|batch| batch.append(&[(1, later)])).expect("written");
     assert_eq!(open(dir.path()).expect("opens").level(), FEATURE_LEVEL + 1);
