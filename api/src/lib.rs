@@ -11,7 +11,6 @@ mod base;
 mod call_options;
 mod codec;
 mod image;
-pub mod levels;
 mod node;
 mod record;
 mod service;

@@ -38,7 +38,6 @@ mod frozen_labels;
 mod items;
 mod node_dates;
 mod provisioner;
-mod released;
 mod routes;
 mod store_home;
 mod texts;

@@ -92,6 +92,14 @@ impl fmt::Display for NodeCondition {
 }
 
 impl Node {
+    /// Whether it last described itself with an earlier feature level, and is not known to be down.
+    /// The managers refuse its calls, so they leave its tasks alone until it is upgraded.
+    pub fn is_held(&self) -> bool {
+        // Level 0 is a node that has not described itself yet.
+        (1..crate::membership::FEATURE_LEVEL).contains(&self.description.level)
+            && self.status.state != crate::NodeState::Down
+    }
+
     /// The conditions that the node reported, and a wrong clock that the leader noticed.
     pub fn conditions(&self) -> Vec<NodeCondition> {
         let mut conditions = self.description.conditions();

@@ -56,7 +56,7 @@ pub struct RedisServer {
     pub user: Option<String>,
     /// The path in the task of the secret that holds the password.
     pub password_file: Option<String>,
-    /// Whether the connection is encrypted. Needs [`REDIS_TLS`](crate::capability::REDIS_TLS).
+    /// Whether the connection is encrypted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub uses_tls: bool,
 }

@@ -56,10 +56,10 @@ pub struct StoreGroupLeader {
     pub voters: BTreeSet<Id<Node>>,
     /// The voters that could take over now.
     pub current: BTreeSet<Id<Node>>,
-    /// The members whose copy has damaged pages. Recorded from feature level 7.
+    /// The members whose copy has damaged pages.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub damaged: BTreeSet<Id<Node>>,
-    /// The members that have no room for the stores. Recorded from feature level 7.
+    /// The members that have no room for the stores.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub full: BTreeSet<Id<Node>>,
     /// The [revision](StoreGroup::revision) that the membership has reached, if it is not changing.

@@ -138,7 +138,7 @@ impl RouteSpec {
         self.host.strip_prefix("*.")
     }
 
-    /// The route's options, by their keys: the settings that Skep 0.2.0 lacks.
+    /// The route's options, by their keys.
     pub fn options(&self) -> impl Iterator<Item = &'static str> + use<> {
         let options = [
             ("allow_from", self.allow_from.is_some()),

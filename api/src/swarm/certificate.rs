@@ -101,10 +101,10 @@ pub struct AcmeSettings {
     pub email: String,
     /// Root certificates in PEM that the server is verified against, instead of the system's.
     pub ca: String,
-    /// How wildcards are validated. Needs feature level 6.
+    /// How wildcards are validated.
     #[serde(skip_serializing_if = "AcmeDns::is_empty")]
     pub dns: AcmeDns,
-    /// What the server requires of a new account. Needs feature level 6.
+    /// What the server requires of a new account.
     #[serde(skip_serializing_if = "ExternalAccount::is_empty")]
     pub external_account: ExternalAccount,
 }

@@ -25,7 +25,7 @@ pub enum RevisionOrigin {
     Starter,
     /// The editor saved it.
     Save(Save),
-    /// `stack rollback` made it. Needs feature level 9.
+    /// `stack rollback` made it.
     Rollback(Rollback),
 }
 

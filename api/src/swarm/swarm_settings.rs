@@ -34,16 +34,16 @@ pub struct SwarmSettings {
     /// The proxies whose forwarding headers nodes believe.
     #[serde(skip_serializing_if = "crate::TrustedProxies::is_empty")]
     pub trusted_proxies: crate::TrustedProxies,
-    /// The stack names and host names that no tenant may have, in lower case. Needs feature level 5.
+    /// The stack names and host names that no tenant may have, in lower case.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub reserved_names: BTreeSet<String>,
-    /// Whether a new store is replicated unless its services say otherwise. Needs feature level 6.
+    /// Whether a new store is replicated unless its services say otherwise.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub replicate_stores: bool,
     /// Where nodes serve the web UI.
     #[serde(skip_serializing_if = "crate::WebUiSettings::is_empty")]
     pub web_ui: crate::WebUiSettings,
-    /// See [`Self::revisions_kept`]. Needs feature level 8.
+    /// See [`Self::revisions_kept`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision_history_limit: Option<usize>,
     /// Whether `volume_affinity` is `required` or `preferred` for the services that state none, if an

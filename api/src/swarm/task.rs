@@ -208,7 +208,7 @@ pub struct TaskStatus {
     pub restarts: u64,
     /// How many of those followed a failed run; they count as attempts of the restart policy.
     pub failures: u64,
-    /// Whether it trapped after it had received a request. Needs feature level 11.
+    /// Whether it trapped after it had received a request.
     pub has_served: bool,
     /// When RUNNING was first stored; set by the store.
     pub started_at: Option<Time>,

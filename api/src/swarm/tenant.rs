@@ -35,13 +35,13 @@ pub struct Tenant {
     /// What it may do.
     pub policy: TenantPolicy,
     /// The stacks that it got without a hand-over. Volumes that an earlier stack of the same name
-    /// left on nodes are not the tenant's. Needs feature level 5.
+    /// left on nodes are not the tenant's.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub fresh_stacks: BTreeSet<String>,
-    /// The template that it was created from; empty for none. Needs feature level 6.
+    /// The template that it was created from; empty for none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub template: String,
-    /// How long after its expiry it is deleted, if at all. Needs feature level 6.
+    /// How long after its expiry it is deleted, if at all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delete_after_ms: Option<u64>,
     /// The swarm time at which that delay or the expiry last changed, if there is a delay.
@@ -82,7 +82,7 @@ pub struct TenantPolicy {
     require_landlock: bool,
     /// The same for seccomp.
     require_seccomp: bool,
-    /// Whether the host has waived both. Needs feature level 11.
+    /// Whether the host has waived both.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub waives_confinement: bool,
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Error, Result, RouteTls, excerpt};
 
-/// Where every node serves the web UI on its HTTPS port. Needs feature level 6.
+/// Where every node serves the web UI on its HTTPS port.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct WebUiSettings {

@@ -130,8 +130,3 @@ pub use write::volumes::moves as volume_moves;
 pub use write::volumes::{admit_abandon, admit_volume_report, admit_volumes, volume_warnings};
 pub use write::volumes::{foreign_volumes, note_orderly_stop};
 pub use write::{backup, calendar, certificates, editing, enrolment, hosting, replication};
-
-/// The feature level from which a swarm stores records and its nodes read extensions.
-pub const RECORDS_LEVEL: u32 = skep_api::levels::RECORDS_LEVEL;
-/// The feature level from which nodes report their stores.
-pub const STORE_CATALOG_LEVEL: u32 = skep_api::levels::STORE_CATALOG_LEVEL;

@@ -65,7 +65,6 @@ impl Inner {
         headers: &MetadataMap,
         description: &mut NodeDescription,
     ) {
-        // Released nodes send none.
         let start = headers.get(START_ID_HEADER).and_then(|it| it.to_str().ok()?.parse().ok());
         let (start, now, quiet) = (start.unwrap_or(0), self.now(), self.quiet_time(node));
         let is_proven = self.presence.lock().entry(node).or_default().request(start, now, quiet);

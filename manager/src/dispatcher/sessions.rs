@@ -8,7 +8,7 @@
 //! | the session's stream breaks | it has two seconds plus the jitter to open another |
 //! | it says goodbye | it is down at once, or after 30 seconds if it announced a restart |
 //! | the manager itself was suspended | every node gets at least two more periods |
-//! | a manager becomes the leader | each node that is not down has six periods plus the jitter |
+//! | a manager becomes the leader | each node that is neither down nor held has six periods plus the jitter |
 //!
 //! [`SessionTiming`] lengthens these times for periods below 750 ms, and [`liveness`] for a node that
 //! shows other signs of life.

@@ -22,7 +22,7 @@ pub(crate) struct Features {
     pub(crate) history_limit: i64,
     /// How many changes of a decision an entry holds.
     pub(crate) entry_changes: usize,
-    /// Whether nodes report the tasks that they are starting again, which those of 0.4.0 do not.
+    /// Whether nodes report the tasks that they are starting again.
     pub(crate) reports_resuming: bool,
     /// A mistake of the simulated shell, to show that an invariant notices it.
     pub(crate) bug: Option<ShellBug>,
@@ -155,11 +155,6 @@ impl Use {
 }
 
 impl Features {
-    /// Whether nodes need the capabilities of this release. Otherwise they have those of the first.
-    pub(crate) fn needs_capabilities(&self) -> bool {
-        [self.habits.tenants, self.habits.routes].contains(&Use::Often)
-    }
-
     pub(crate) fn draw(chance: &mut Chance) -> Self {
         Self {
             managers: chance.between(1, 3),

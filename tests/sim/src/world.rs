@@ -173,10 +173,8 @@ impl World {
     }
 
     fn add_agent(&mut self, mut node: Node) {
-        if self.features.needs_capabilities() {
-            node.description.level = FEATURE_LEVEL;
-            node.description.advertise(&["wasip2"], &["command", "http"], &[]);
-        }
+        node.description.level = FEATURE_LEVEL;
+        node.description.advertise(&["wasip2"], &["command", "http"], &[]);
         let skew = self.chance.below(self.features.faults.skew_max_ms + 1);
         let mut agent = Agent::new(node.id, node.description, skew);
         agent.reports_resuming = self.features.reports_resuming;

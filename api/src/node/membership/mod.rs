@@ -7,8 +7,8 @@ use std::time::Duration;
 pub use self::token::JoinToken;
 use crate::{Error, ErrorKind, NodeRole, Protocol, Time};
 
-/// The latest feature level that this version reads. It is written once all managers support it,
-/// and rises with every release whose data the previous release would reject or drop.
+/// The feature level that this version writes, and the latest that it reads. It rises with every
+/// release whose data the previous release would reject or drop.
 pub const FEATURE_LEVEL: u32 = 11;
 
 /// The default ports of the control plane and the mesh.

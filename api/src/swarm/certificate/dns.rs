@@ -17,7 +17,7 @@ const DNS_PORT: u16 = 53;
 const RESOLVERS_MAX: usize = 8;
 const RFC_2136: &str = "rfc2136://";
 
-/// How a swarm publishes DNS-01 challenges. Needs feature level 6.
+/// How a swarm publishes DNS-01 challenges.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AcmeDns {

@@ -2,7 +2,7 @@
 //!
 //! A node declares the directories of its `--allow-bind`, but only the node itself sees whether a path
 //! exists and where its links lead. The scheduler therefore avoids a node that refuses a path as it is
-//! written, and still uses that node as a last resort. A node of 0.6.0 declares nothing, and counts as
+//! written, and still uses that node as a last resort.  A node that has declared nothing counts as
 //! accepting.
 
 use skep_api::{Bytes, Error, Mount, MountKind, Node, Result, ServiceSpec, Task, excerpt};

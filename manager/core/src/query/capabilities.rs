@@ -1,10 +1,8 @@
-//! What the swarm's nodes can do: the feature level of its managers, and the host interfaces that a
-//! service can require.
+//! The host interfaces that a service can require of its nodes.
 
 use std::collections::BTreeSet;
 
-use skep_api::capability::APPS;
-use skep_api::{App, AppComponent, Device, Error, ErrorKind, Result, Service, ServiceSpec};
+use skep_api::{App, AppComponent, Device, Service, ServiceSpec};
 
 use crate::query::constraint::all_hold;
 use crate::query::devices;
@@ -28,8 +26,6 @@ pub fn note_interfaces(view: &View, changes: &mut [Change], imports: impl Fn(&st
         if let Change::Create(Object::Service(service)) | Change::Update(Object::Service(service)) =
             change
             && let Some(workload) = &mut service.workload
-            // Other images import only core WASI.
-            && workload.capabilities().contains(&APPS)
         {
             let imports = imports(&service.spec.task.component.image);
             if !imports.is_empty() {
@@ -37,7 +33,7 @@ pub fn note_interfaces(view: &View, changes: &mut [Change], imports: impl Fn(&st
                 // An update that replaces no task must not disqualify a node that has one.
                 let old = view.service(service.id).filter(|old| old.spec.task == service.spec.task);
                 needed.retain(|name| old.is_none_or(|old| !runs_without(view, old, name)));
-                workload.require_interfaces(&needed, view.level());
+                workload.require_interfaces(&needed);
             }
         }
     }
@@ -131,23 +127,6 @@ fn split_by_availability<'a>(
     })
 }
 
-/// Refuses `feature` while the swarm is below the feature level `needed`.
-pub(crate) fn check_level(view: &View, feature: &str, needed: u32) -> Result<()> {
-    let level = view.level();
-    if level >= needed {
-        return Ok(());
-    }
-    let message = format!("{feature} needs feature level {needed}, and the swarm has {level}");
-    Err(Error::new(ErrorKind::FailedPrecondition, message).hint("upgrade all managers first"))
-}
-
-/// The highest feature level that all managers support, if it is above the swarm's.
-pub(crate) fn attainable_level(view: &View) -> Option<u32> {
-    let managers = view.nodes().filter(|node| node.seat.is_some());
-    let supported = managers.map(|node| node.description.level).min()?;
-    (supported > view.level()).then_some(supported)
-}
-
 #[cfg(test)]
 mod tests {
     use skep_api::{Workload, WorkloadKind};
@@ -160,25 +139,19 @@ mod tests {
     const LATER: &str = "example:queue/publish@1.0.0";
     const UNKNOWN: &str = "office:printer/paper@0.3.0";
 
-    /// Nodes of both releases that advertise no names, and one of a later release.
-    fn swarm(level: u32, service: &str) -> Cluster {
+    /// Three nodes with different triggers and interfaces.
+    fn swarm(service: &str) -> Cluster {
         let mut swarm = cluster(&format!("node first\nnode second\nnode later\nsvc web {service}"));
         let view = swarm.view();
-        let mut changes = vec![Change::Level(level)];
+        let mut changes = Vec::new();
         for mut node in view.nodes().cloned() {
             let description = &mut node.description;
-            description.platforms = ["wasip2".to_owned()].into();
-            match description.hostname.as_str() {
-                "first" => description.level = 3,
-                "second" => {
-                    description.level = 4;
-                    description.platforms.insert("wasip2+apps".to_owned());
-                }
-                _ => {
-                    description.level = 5;
-                    description.advertise(&["wasip2"], &["http"], &[KEY_VALUE, LATER]);
-                }
-            }
+            let (triggers, interfaces): (&[&str], &[&str]) = match description.hostname.as_str() {
+                "first" => (&["command", "http"], &[]),
+                "second" => (&["command", "http"], &[KEY_VALUE]),
+                _ => (&["http"], &[KEY_VALUE, LATER]),
+            };
+            description.advertise(&["wasip2"], triggers, interfaces);
             changes.push(Change::Update(Object::Node(node)));
         }
         swarm.apply(changes);
@@ -207,19 +180,17 @@ mod tests {
     #[test]
     fn a_task_runs_only_on_nodes_with_its_capabilities() {
         use WorkloadKind::{Command, Http};
-        for level in [4, 5] {
-            for (kind, platform, imports, expected) in [
-                (Http, "wasip2", &[][..], "first later second"),
-                (Command, "wasip2", &[], "first second"),
-                (Http, "wasip2+apps", &[KEY_VALUE], "later second"),
-                (Http, "wasip2+apps", &[UNKNOWN], "later second"),
-                (Http, "wasip2+apps", &[KEY_VALUE, LATER, UNKNOWN], "later"),
-                (Http, "wasip3", &[], ""),
-            ] {
-                let mut swarm = swarm(level, "replicas=6");
-                deploy(&mut swarm, kind, platform, imports);
-                assert_eq!(hosts(&swarm), expected, "{level} {kind} {platform} {imports:?}");
-            }
+        for (kind, platform, imports, expected) in [
+            (Http, "wasip2", &[][..], "first later second"),
+            (Command, "wasip2", &[], "first second"),
+            (Http, "wasip2+apps", &[KEY_VALUE], "later second"),
+            (Http, "wasip2+apps", &[UNKNOWN], "first later second"),
+            (Http, "wasip2+apps", &[KEY_VALUE, LATER, UNKNOWN], "later"),
+            (Http, "wasip3", &[], ""),
+        ] {
+            let mut swarm = swarm("replicas=6");
+            deploy(&mut swarm, kind, platform, imports);
+            assert_eq!(hosts(&swarm), expected, "{kind} {platform} {imports:?}");
         }
     }
 
@@ -231,7 +202,7 @@ mod tests {
             ("node.hostname==second", KEY_VALUE, "second", false),
             ("node.hostname==second", "trigger:later", "", false),
         ] {
-            let mut swarm = swarm(5, &format!("replicas=2 constraint={constraint}"));
+            let mut swarm = swarm(&format!("replicas=2 constraint={constraint}"));
             let mut later = swarm.view().find_node("later").unwrap().clone();
             later.description.advertise(&["wasip2"], &["http", "later"], &[KEY_VALUE, LATER]);
             swarm.apply(vec![Change::Update(Object::Node(later))]);
@@ -246,9 +217,8 @@ mod tests {
 
     #[test]
     fn an_import_counts_only_if_a_node_with_the_serial_port_has_it() {
-        let mut swarm = swarm(6, "");
+        let mut swarm = swarm("");
         let mut device = swarm.view().find_node("second").unwrap().clone();
-        device.description.level = 6;
         device.description.advertise(&["wasip2"], &["http"], &[KEY_VALUE]);
         device.description.offer_serial_ports(&[vec!["/a"]]);
         swarm.apply(vec![Change::Update(Object::Node(device))]);
@@ -259,7 +229,7 @@ mod tests {
 
     #[test]
     fn an_update_that_replaces_no_task_keeps_its_nodes_eligible() {
-        let mut swarm = swarm(5, "replicas=6");
+        let mut swarm = swarm("replicas=6");
         deploy(&mut swarm, WorkloadKind::Http, "wasip2+apps", &[KEY_VALUE]);
         deploy(&mut swarm, WorkloadKind::Http, "wasip2+apps", &[KEY_VALUE, LATER]);
         let workload = swarm.view().service_named("web").unwrap().workload.clone().unwrap();
@@ -301,23 +271,12 @@ mod tests {
     }
 
     #[test]
-    fn a_released_leader_finds_the_platform_on_a_new_node() {
-        let mut swarm = swarm(4, "replicas=1");
-        deploy(&mut swarm, WorkloadKind::Http, "wasip2+apps", &[KEY_VALUE, UNKNOWN]);
-        let view = swarm.view();
-        let workload = view.service_named("web").unwrap().workload.as_ref().unwrap();
-        assert!(
-            view.find_node("later").unwrap().description.platforms.contains(&workload.platform)
-        );
-    }
-
-    #[test]
     fn a_pending_task_names_the_missing_capabilities() {
-        let mut swarm = swarm(5, "label=skep.routes:a.test");
+        let mut swarm = swarm("label=skep.routes:a.test");
         swarm.run("node later drain");
         deploy(&mut swarm, WorkloadKind::Http, "wasip2+apps", &[LATER]);
         let expected = format!(
-            "no suitable node (unsupported platform on 2 nodes: missing apps, {LATER}, routes; \
+            "no suitable node (unsupported platform on 2 nodes: missing {LATER}; \
              1 node not available for new tasks)"
         );
         assert_eq!(swarm.find("web.1").status.err, expected);
@@ -332,12 +291,12 @@ mod tests {
 
     #[test]
     fn a_global_task_names_what_its_own_node_lacks() {
-        let mut swarm = swarm(5, "mode=global");
+        let mut swarm = swarm("mode=global");
         deploy(&mut swarm, WorkloadKind::Http, "wasip2+apps", &[KEY_VALUE]);
         let view = swarm.view();
         let errors =
             view.tasks().map(|task| task.status.err.as_str()).filter(|err| !err.is_empty());
-        let expected = format!("unsupported platform on 1 node: missing apps, {KEY_VALUE}");
+        let expected = format!("unsupported platform on 1 node: missing  {KEY_VALUE}");
         assert_eq!(Vec::from_iter(errors), [expected.as_str()]);
     }
 }

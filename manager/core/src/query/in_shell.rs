@@ -3,12 +3,8 @@
 //! A task cannot start without its entry script. A health script that cannot run is refused in a new
 //! version, and is a problem of one that is rolled out.
 
-use skep_api::levels::CHILDREN_LEVEL;
 use skep_api::variables::SKEP_ENTRY_SCRIPT;
-use skep_api::{
-    ComponentSpec, Error, ExternalServer, Healthcheck, Node, Probe, Result, Service, Task,
-    WorkloadKind, capability,
-};
+use skep_api::{ComponentSpec, Error, ExternalServer, Healthcheck, Result, Service, Task};
 
 use crate::query::outdated::tasks_differ;
 use crate::state::image_defaults::ImageDefaults;
@@ -19,26 +15,12 @@ pub fn runs_in_shell(service: &Service) -> bool {
     has_entry_script(&service.spec.task.component) || health_script(service).is_some()
 }
 
-/// Refuses a health script that is known not to run, and a service that an earlier release could not
-/// run, while one may lead.
+/// Refuses a health script that is known not to run.
 pub fn admit_shell_use(view: &View, service: &Service) -> Result<()> {
     admit_health_script(view, service).map_err(|error| Error {
         message: format!("service {}: {}", service.spec.name, error.message),
         ..error
-    })?;
-    let kind = service.workload.as_ref().map_or(WorkloadKind::Command, |it| it.kind);
-    let is_probe = |check: Healthcheck| {
-        Probe::parse(&check.test).is_ok_and(|it| it.is_none_or(|it| it.for_kind(kind).is_ok()))
-    };
-    let script = if has_entry_script(&service.spec.task.component) {
-        "entry"
-    } else if health_script(service).is_none_or(is_probe) {
-        return Ok(());
-    } else {
-        "health"
-    };
-    let what = format!("the {script} script of service {}", service.spec.name);
-    super::capabilities::check_level(view, &what, CHILDREN_LEVEL)
+    })
 }
 
 /// A write that replaces no task, or that returns to the previous spec, needs no working check.
@@ -87,24 +69,14 @@ pub(crate) fn is_unchecked(view: &View, task: &Task) -> bool {
 /// The warning for a service whose health script some tasks will not run.
 pub fn health_script_warning(view: &View, has_shell: bool, service: &Service) -> Option<String> {
     health_script(service)?;
-    let cause = if !has_shell {
-        ", because the swarm has no shell. Tasks get it once they restart after an administrator has \
-         run `skep image shell`"
-    } else if !view.nodes().all(has_children) {
-        " on nodes with a release of Skep that lacks the shell. `skep node ls` shows the versions"
-    } else {
-        return None;
-    };
-    Some(format!("the health check of service {} does not run{cause}", service.spec.name))
+    (!has_shell).then(|| format!(
+"the health check of service {} does not run, because the swarm has no shell. Tasks get it \
+             once they restart after an administrator has run `skep image shell`", service.spec.name))
 }
 
 /// Whether the node of `task` can run a health script.
 pub(crate) fn has_shell_for(view: &View, task: &Task) -> bool {
-    view.has_shell() && task.node.and_then(|id| view.node(id)).is_some_and(has_children)
-}
-
-fn has_children(node: &Node) -> bool {
-    node.description.has(capability::CHILDREN)
+    view.has_shell() && task.node.is_some_and(|id| view.node(id).is_some())
 }
 
 fn health_script(service: &Service) -> Option<Healthcheck> {

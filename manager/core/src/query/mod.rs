@@ -7,6 +7,7 @@
 //! | `depends_on`, `migration` | What a service waits for |
 //! | `nodes`, `constraint`, `capabilities`, `devices`, `binds`, `in_shell` | Which nodes suit a service |
 //! | `tasks`, `standing`, `owned_slot`, `orphans`, `stop` | Whether a task is restarted, run by its node alone, given up or kept stopped |
+//! | `held` | Which nodes wait for an upgrade, and which of their tasks must stay |
 //! | `mounts`, `moves` | Which volumes a slot mounts, and which are moving |
 //! | `needs`, `stores` | Which services and operations need a volume, store, image, secret, config or network |
 //! | `secrets`, `expand`, `node_labels` | Which version of a secret a service gets, and what its templates expand to |
@@ -22,6 +23,7 @@ pub(crate) mod devices;
 pub(crate) mod dirty;
 pub(crate) mod expand;
 pub(crate) mod faults;
+pub(crate) mod held;
 pub(crate) mod in_shell;
 pub(crate) mod live;
 pub(crate) mod migration;

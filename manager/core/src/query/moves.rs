@@ -160,6 +160,7 @@ fn waiting(
 pub(crate) fn keeps(view: &View, task: &Task) -> bool {
     let own = || leaving(view, task, task.node?);
     own().is_some_and(|it| !it.stops_tasks() && !view.is_lost(it.from))
+        || super::held::keeps(view, task)
 }
 
 /// The drained node on which a waiting task starts, because its volumes cannot leave that yet.
@@ -189,7 +190,7 @@ pub(crate) fn services(view: &View) -> impl Iterator<Item = &Service> {
 }
 
 pub(crate) fn is_connected(view: &View, node: Id<Node>) -> bool {
-    view.node(node).is_some_and(|node| node.status.state == NodeState::Ready)
+    view.node(node).is_some_and(|node| node.status.state == NodeState::Ready && !node.is_held())
 }
 
 /// The name by which a command finds the node.

@@ -5,14 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::levels::NODE_LABELS_LEVEL;
 use skep_api::{
     Error, ErrorKind, FileSource, FileTemplates, FrozenLabels, LogDriver, LogGrant, Mode, Node,
     Result, ServiceSpec, TEMPLATE_DRIVER_LABEL, Task, excerpt,
 };
 use skep_template::Template;
 
-use crate::query::capabilities::check_level;
 use crate::query::constraint::all_hold;
 use crate::query::expand::{NODE_LABELS, node_label_keys};
 use crate::state::{Object, View, name_some};
@@ -60,9 +58,7 @@ impl LabelReads {
         let secrets = component.secrets.iter().map(|it| FileSource::Secret(it.id));
         let files = secrets.chain(component.configs.iter().map(|it| FileSource::Config(it.id)));
         let mut reads = Self::of_spec(spec);
-        for file in
-            files.filter(|file| view.level() >= NODE_LABELS_LEVEL && view.is_template(*file))
-        {
+        for file in files.filter(|file| view.is_template(*file)) {
             let content = match file {
                 FileSource::Secret(id) => view.secret(id).map(|it| it.spec.data.expose()),
                 FileSource::Config(id) => view.config(id).map(|it| it.spec.data.as_slice()),
@@ -74,15 +70,6 @@ impl LabelReads {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.keys.is_empty()
-    }
-
-    /// Refuses them while a manager would not expand them.
-    pub(crate) fn check_supported(&self, view: &View) -> Result<()> {
-        if self.keys.is_empty() {
-            Ok(())
-        } else {
-            check_level(view, NODE_LABELS, NODE_LABELS_LEVEL)
-        }
     }
 
     /// Why `node` cannot supply them.

@@ -12,7 +12,9 @@ use crate::state::View;
 
 /// Whether a node accepts new tasks.
 pub(crate) fn is_ready(node: &Node) -> bool {
-    node.status.state == NodeState::Ready && node.spec.availability == Availability::Active
+    node.status.state == NodeState::Ready
+        && node.spec.availability == Availability::Active
+        && !node.is_held()
 }
 
 /// Whether `node` may run some version of `service` whenever it is online.

@@ -18,8 +18,7 @@ pub(crate) fn note<'a>(
         let stack = spec.labels.get(STACK_LABEL);
         orphans.stacks.extend(stack.map(|stack| (stack.clone(), spec.name.clone())));
     }
-    let change = (orphans.stacks.len() > known).then(|| view.put_record(&key, "", &orphans));
-    change.filter(|change| view.can_store(change))
+    (orphans.stacks.len() > known).then(|| view.put_record(&key, "", &orphans))
 }
 
 /// The nodes that may still run such a task of `stack`, each with the name of its service.

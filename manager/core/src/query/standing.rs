@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use skep_api::{
     Availability, Id, Mode, Node, NodeRuns, OrderBy, Origin, RunState, RunTotals, ScheduleGrant,
-    ScheduleStatus, Service, Slot, Task, TaskCause, capability,
+    ScheduleStatus, Service, Slot, Task, TaskCause,
 };
 
 use super::nodes::has_target;
@@ -12,21 +12,15 @@ use crate::state::View;
 
 /// Whether `service` gets standing tasks.
 pub(crate) fn applies(view: &View, service: &Service) -> bool {
-    service.spec.mode == Mode::GlobalJob
-        && view.can_store_kind::<NodeRuns>()
-        && view.service_settings(service).is_scheduled
+    service.spec.mode == Mode::GlobalJob && view.service_settings(service).is_scheduled
 }
 
-/// Whether the current run in a slot is its node's to start. A node that was downgraded may have
-/// started it before that.
+/// Whether the current run in a slot is its node's to start.
 pub(crate) fn owns(view: &View, service: &Service, slot: Slot) -> bool {
-    let node = slot.node().and_then(|node| view.node(node)).filter(|_| applies(view, service));
-    let Some((node, job)) = node.zip(service.job) else { return false };
-    view.tasks_in(service.id, slot).filter(|task| task.is_standing()).any(|task| {
-        node.description.has(capability::SCHEDULES)
-            || !task.status.state.is_terminal()
-            || task.status.at >= job.last_execution
-    })
+    slot.node().is_some_and(|node| view.node(node).is_some())
+        && applies(view, service)
+        && service.job.is_some()
+        && view.tasks_in(service.id, slot).any(Task::is_standing)
 }
 
 /// Whether `service` has standing tasks, and no node that is up depends on the managers' runs.
@@ -34,8 +28,7 @@ pub(crate) fn covers_all_nodes(view: &View, service: &Service) -> bool {
     let depends = |node: &Node| {
         !view.is_lost(node.id)
             && takes_runs(view, service, node)
-            && !(node.description.has(capability::SCHEDULES)
-                && owns(view, service, Slot::Node(node.id)))
+            && !owns(view, service, Slot::Node(node.id))
     };
     tasks(view, service).any(Task::is_wanted) && !view.nodes().any(depends)
 }

@@ -7,11 +7,9 @@
 //! | `explain` | Why a task or an update waits |
 //! | `events` | Docker's object events |
 //! | `problems` | What needs a person, with acknowledgements and webhooks |
-//! | `released` | What serves only earlier releases |
 
 pub(crate) mod assign;
 pub(crate) mod events;
 pub(crate) mod explain;
 pub mod problems;
-mod released;
 pub(crate) mod status;

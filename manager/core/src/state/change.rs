@@ -4,19 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use skep_api::levels::{
-    HOSTING_LEVEL, LINKS_LEVEL, NAMES_LEVEL, OWNERS_LEVEL, SCALE_TO_ZERO_LEVEL, SERVED_LEVEL,
-    WAIVER_LEVEL,
-};
 use skep_api::{
     Access, Authority, Cluster, Config, Deed, Generic, Id, Image, Meta, Network, Node, PortConfig,
     Secret, Service, Task, TaskAddress, TaskState, TaskStatus, Time,
 };
-
-use crate::state::levels::{
-    needs_hosting_level, needs_links_level, needs_names_level, needs_waiver_level,
-};
-use crate::state::{is_record, record_level};
 
 /// The most changes per Raft entry, as in Swarm: an entry must be small enough to send and apply at
 /// once.
@@ -24,8 +15,7 @@ pub const ENTRY_CHANGES_MAX: usize = 200;
 /// The most bytes per Raft entry, as in Swarm.
 pub const ENTRY_BYTES_MAX: usize = 3 << 19;
 
-/// The latest feature level: what this version can read, and writes once all managers can. It rises
-/// with every release that writes data that the previous one would reject or drop.
+/// The feature level that this version writes, and the latest that it reads.
 pub const FEATURE_LEVEL: u32 = skep_api::membership::FEATURE_LEVEL;
 
 /// The changes of one Raft entry, applied atomically at one cluster time.
@@ -40,7 +30,7 @@ pub struct Entry {
 impl Entry {
     /// The feature level that a manager must support to apply it.
     pub fn level(&self) -> u32 {
-        self.changes.iter().map(Change::level).max().unwrap_or(1)
+        FEATURE_LEVEL
     }
 }
 
@@ -104,7 +94,7 @@ pub enum Change {
         /// Zero while it is idle.
         tasks: u64,
     },
-    /// Raises the swarm's feature level, which all managers support. Never lowers it.
+    /// Raises the swarm's feature level. Never lowers it.
     Level(u32),
 }
 
@@ -120,55 +110,6 @@ impl Change {
     /// The service that it creates or updates.
     pub fn written_service(&self) -> Option<&Service> {
         if let Object::Service(service) = self.written()? { Some(service) } else { None }
-    }
-
-    /// The feature level that a manager must support to apply it.
-    ///
-    /// A new kind of change or object has its level here, and so has a change whose object uses a
-    /// new field: an older manager would drop it and diverge.
-    pub fn level(&self) -> u32 {
-        match self {
-            Self::Level(level) => *level,
-            Self::Create(Object::Access(o))
-                if o.spec.stack.as_deref().and_then(skep_api::Provisioner::of).is_some() =>
-            {
-                HOSTING_LEVEL
-            }
-            Self::Create(Object::Config(o)) | Self::Update(Object::Config(o))
-                if needs_waiver_level(o) =>
-            {
-                WAIVER_LEVEL
-            }
-            Self::Create(Object::Config(o)) | Self::Update(Object::Config(o))
-                if needs_hosting_level(o) =>
-            {
-                HOSTING_LEVEL
-            }
-            Self::Create(Object::Config(o)) | Self::Update(Object::Config(o))
-                if needs_links_level(o) =>
-            {
-                LINKS_LEVEL
-            }
-            Self::Create(Object::Access(_) | Object::Deed(_))
-            | Self::Update(Object::Access(_) | Object::Deed(_))
-            | Self::Remove(Key::Access(_) | Key::Deed(_)) => OWNERS_LEVEL,
-            Self::TaskStatus { status, .. } if status.has_served => SERVED_LEVEL,
-            Self::ServiceDemand { .. } => SCALE_TO_ZERO_LEVEL,
-            Self::Create(Object::Config(o)) | Self::Update(Object::Config(o)) if is_record(o) => {
-                let level = record_level(o);
-                if needs_names_level(o) { level.max(NAMES_LEVEL) } else { level }
-            }
-            Self::Create(object) | Self::Update(object) if !object.meta().stack.is_empty() => {
-                OWNERS_LEVEL
-            }
-            Self::Create(_)
-            | Self::Update(_)
-            | Self::Remove(_)
-            | Self::TaskStatus { .. }
-            | Self::TaskDesired { .. }
-            | Self::TaskKill { .. }
-            | Self::TaskAssign { .. } => 1,
-        }
     }
 }
 

@@ -16,10 +16,10 @@ pub struct ImageDefaults {
     pub healthcheck: Healthcheck,
     /// The path of each `VOLUME`.
     pub volumes: Vec<String>,
-    /// Whether the image has files at one of them, which a node of 0.5.0 would hide.
+    /// Whether the image has files at one of them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fills_volumes: bool,
-    /// Whether its variables name an entry script, which a node of 0.6.0 would skip.
+    /// Whether its variables name an entry script.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_entry_script: bool,
 }

@@ -2,7 +2,7 @@
 //!
 //! | Modules | Hold |
 //! |---|---|
-//! | `change`, `apply`, `draft`, `levels` | Changes: their effect, their trial, the feature level they need |
+//! | `change`, `apply`, `draft` | Changes, their effect and their trial |
 //! | `view`, `stack_view`, `difference`, `snapshot` | Ways to read, compare and save the state |
 //! | `records` | The type of each record, and the table of their kinds |
 //! | `table`, `tasks`, `map` | The containers |
@@ -28,7 +28,6 @@ mod heartbeat;
 pub(crate) mod image_defaults;
 mod index;
 pub(crate) mod labels;
-pub(crate) mod levels;
 mod map;
 pub(crate) mod path;
 #[cfg(feature = "planted-bugs")]

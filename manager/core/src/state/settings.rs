@@ -1,6 +1,6 @@
 //! The typed settings of a service.
 //!
-//! Skep's options are stored as labels, because released managers and Docker's client preserve
+//! Skep's options are stored as labels, because Docker's client preserves
 //! those. The store parses them once for each version of a spec, and decisions read only the result.
 //! Admission refuses invalid values. One that an earlier release admitted unchecked has no effect.
 
@@ -70,7 +70,6 @@ pub(crate) struct ServiceSettings {
     pub(crate) stall_timeout: Option<std::time::Duration>,
     /// The targets of the mounts whose volumes are not filled from the image.
     pub(crate) nocopy: Vec<String>,
-    pub(crate) fills_image_volumes: bool,
     pub(crate) any_listener: bool,
     pub(crate) static_files: Vec<skep_api::StaticFiles>,
     pub(crate) layer_mib: Option<u32>,
@@ -155,8 +154,6 @@ impl ServiceSettings {
             event_timeout: duration(TriggerGrant::TIMEOUT_LABEL).filter(|limit| !limit.is_zero()),
             stall_timeout: duration("skep.stall_timeout"),
             nocopy: spec.task.component.mounts.iter().filter_map(nocopy_target).collect(),
-            fills_image_volumes: crate::ImageDefaults::of(&component)
-                .is_some_and(|it| it.fills_volumes),
             any_listener: labels.get("skep.any_listener").is_some_and(|text| text == "true"),
             static_files: labels
                 .get(skep_api::StaticFiles::LABEL)

@@ -37,14 +37,9 @@ impl View {
         self.0.time
     }
 
-    /// The swarm's feature level. All its managers can read changes up to this level.
+    /// The feature level of the state. It is below that of this version until the leader's first pass.
     pub fn level(&self) -> u32 {
         self.0.level.max(1)
-    }
-
-    /// Whether all managers can apply `change`.
-    pub(crate) fn can_store(&self, change: &Change) -> bool {
-        change.level() <= self.level()
     }
 
     /// The swarm, once there is one.

@@ -7,11 +7,6 @@ pub(crate) fn refused(message: impl Into<String>) -> Error {
     Error::new(ErrorKind::FailedPrecondition, message)
 }
 
-/// The refusal of a feature that the swarm's feature level does not allow yet.
-pub(crate) fn needs_upgrade(message: impl Into<String>) -> Error {
-    refused(message).hint("upgrade every manager; `skep node ls` shows their versions")
-}
-
 /// The first few names and a count of the rest; `None` if there are no names.
 pub fn name_some(names: impl Iterator<Item = String>) -> Option<String> {
     let mut names: Vec<String> = names.collect();

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! node n1 drain label.storage=raid     a node; again: it changes (`memory=1g`, `cpu=2`, `tasks=9`, `generic=gpu:2`,
-//!                                      `generic=gpu:a,b`, `lowest-port=1024`; `manager`, `worker`; `seated`)
+//!                                      `generic=gpu:a,b`, `lowest-port=1024`; `manager`, `worker`; `seated`; `old`, `upgraded`)
 //! svc web replicas=2 port=80:8080      a service, by way of admission
 //! svc web mode=global                  ... `mode=global-job`, `mode=job:2/5`: two at once, five in all
 //! update web image=web:2               the service with these things changed
@@ -128,7 +128,8 @@ impl Cluster {
             subnet: "10.0.0.0/24".to_owned(),
         };
         let objects = [Object::Cluster(swarm), Object::Network(ingress)];
-        cluster.apply(objects.into_iter().map(Change::Create).collect());
+        let level = Change::Level(crate::FEATURE_LEVEL);
+        cluster.apply(objects.into_iter().map(Change::Create).chain([level]).collect());
         cluster
     }
 
@@ -413,6 +414,8 @@ impl Cluster {
                 "worker" => node.spec.role = NodeRole::Worker,
                 "seated" => node.seat = Some(RaftSeat { raft_id: 1, addr: String::new() }),
                 "unseated" => node.seat = None,
+                "old" => node.description.level = crate::FEATURE_LEVEL - 1,
+                "upgraded" => node.description.level = crate::FEATURE_LEVEL,
                 setting => {
                     let (key, value) = setting.split_once('=').expect(setting);
                     match key.strip_prefix("label.") {
@@ -582,7 +585,7 @@ impl Cluster {
 /// A well-behaved node's next report about a task.
 fn obey(view: &View, task: &Task) -> Option<Change> {
     let node = view.node(task.node?)?;
-    if task.status.state.is_terminal() || node.status.state == NodeState::Down {
+    if task.status.state.is_terminal() || node.status.state == NodeState::Down || node.is_held() {
         return None;
     }
     let state = match task.desired {

@@ -13,7 +13,6 @@
 //! | `tenancy`, `tenant_data`, `scoped_images`, `hosting` | Tenants, quotas, owners of images, and invitations |
 //! | `triggers`, `standby` | Event triggers, and waking a service without managers |
 //! | `enrolment`, `calendar` | Joins, and the swarm's date |
-//! | `released` | What serves only earlier releases |
 
 pub(crate) mod admit;
 pub mod backup;
@@ -24,7 +23,6 @@ pub mod editing;
 pub mod enrolment;
 pub mod hosting;
 pub(crate) mod losses;
-mod released;
 pub mod replication;
 pub(crate) mod resubmission;
 pub(crate) mod revise;

@@ -27,8 +27,7 @@ impl View {
             return None;
         }
         let record = Resubmission { spec_version: next.spec_version.0 };
-        let change = self.put_record(&id.to_string(), &stored.meta.stack, &record);
-        self.can_store(&change).then_some(change)
+        Some(self.put_record(&id.to_string(), &stored.meta.stack, &record))
     }
 }
 
@@ -41,7 +40,7 @@ pub(crate) fn clean_up(view: &View, id: Id<Service>) -> Option<Change> {
 mod tests {
     use super::*;
     use crate::tests::{Cluster, cluster};
-    use crate::{FEATURE_LEVEL, ServiceWrite, admit_update_service};
+    use crate::{ServiceWrite, admit_update_service};
 
     fn web(swarm: &Cluster) -> Service {
         swarm.view().service_named("web").unwrap().clone()
@@ -58,7 +57,6 @@ mod tests {
     #[test]
     fn an_unchanged_spec_is_recorded_once_and_keeps_the_rollback_target() {
         let mut swarm = cluster("node n1");
-        swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
         for script in ["svc web image=web:1\nrun", "update web image=web:2\nrun\nwait 60\nrun"] {
             swarm.run(script);
             assert!(!swarm.view().is_resubmitted(&web(&swarm)), "{script}");

@@ -30,7 +30,7 @@ pub fn note_rollback_workloads(view: &View, changes: &mut Vec<Change>) {
         };
         Some(view.put_record(&next.id.to_string(), &stored.meta.stack, &record))
     });
-    let records: Vec<_> = records.filter(|record| view.can_store(record)).collect();
+    let records: Vec<_> = records.collect();
     changes.extend(records);
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn clean_up(view: &View, id: Id<Service>) -> Option<Change> {
 mod tests {
     use super::*;
     use crate::tests::{cluster, service_spec};
-    use crate::{FEATURE_LEVEL, ServiceWrite, admit_update_service};
+    use crate::{ServiceWrite, admit_update_service};
 
     #[test]
     fn an_automatic_rollback_restores_the_previous_images_workload() {
@@ -65,7 +65,6 @@ mod tests {
             ..swarm.view().service_named("web").unwrap().clone()
         };
         let id = web.id;
-        swarm.apply(vec![Change::Level(FEATURE_LEVEL), Change::Update(Object::Service(web))]);
 
         let view = swarm.view();
         let spec = service_spec("web", &["image=web:2", "update.action=rollback"]);
@@ -91,7 +90,6 @@ mod tests {
     #[test]
     fn a_second_update_behind_a_migration_records_the_image_that_runs() {
         let mut swarm = cluster("node n1\nsvc job restart=none\nrun\nstate job.1 complete");
-        swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
         swarm.run("svc web label=skep.depends_on:job:completed_successfully\nrun");
         swarm.run("update job image=job:2\nupdate web image=web:2\nrun");
         let web = |it: &View| it.service_named("web").unwrap().clone();

@@ -31,7 +31,7 @@ pub fn note_scoped_images(view: &View, scope: Option<&str>, changes: &mut Vec<Ch
     };
     // At the front, so that no task starts without its record if the changes span several entries.
     for record in Vec::from_iter(changes.iter().filter_map(record)) {
-        if view.can_store(&record) && !changes.contains(&record) {
+        if !changes.contains(&record) {
             changes.insert(0, record);
         }
     }
@@ -42,19 +42,17 @@ mod tests {
     use skep_api::Record;
 
     use super::*;
+    use crate::admit_create_service;
     use crate::tests::{cluster, service_spec};
-    use crate::{FEATURE_LEVEL, admit_create_service};
 
     #[test]
     fn only_a_scoped_callers_incomplete_name_is_recorded_until_its_service_is_removed() {
-        for (level, scope, image, expected) in [
-            (FEATURE_LEVEL, Some("shop"), "image=web:1", 1),
-            (FEATURE_LEVEL, Some("shop"), "image=r.example/web:1", 0),
-            (FEATURE_LEVEL, None, "image=web:1", 0),
-            (6, Some("shop"), "image=web:1", 0),
+        for (scope, image, expected) in [
+            (Some("shop"), "image=web:1", 1),
+            (Some("shop"), "image=r.example/web:1", 0),
+            (None, "image=web:1", 0),
         ] {
             let mut swarm = cluster("node n1");
-            swarm.apply(vec![Change::Level(level)]);
             let (view, spec) = (swarm.view(), service_spec("shop_web", &[image]));
             let mut created = admit_create_service(&view, spec, &mut swarm.ids).unwrap();
             note_scoped_images(&view, scope, &mut created.changes);

@@ -13,7 +13,7 @@
 //! | ... but it has secrets and no `offline_secrets` | no: secrets leave a node with their last task |
 //! | ... but it needs generic resources, serial ports, or addresses of its own (`dnsrr`) | no: only managers allocate those |
 
-use skep_api::{Availability, Id, Node, Service, Slot, Task, TaskAddress, TaskState, capability};
+use skep_api::{Availability, Id, Node, Service, Slot, Task, TaskAddress, TaskState};
 
 use crate::query::constraint::Constraint;
 use crate::query::mounts::Mounts;
@@ -46,7 +46,7 @@ pub fn record_standbys(view: &View) -> Vec<Change> {
     let scales = |service: &Service| view.service_settings(service).scale_to_zero.is_some();
     let unused = Standby::all(view).filter(|(id, _)| !view.service(*id).is_some_and(scales));
     let removals = unused.filter_map(|(id, _)| view.remove_record::<Standby>(&id.to_string()));
-    puts.chain(removals).filter(|change| view.can_store(change)).collect()
+    puts.chain(removals).collect()
 }
 
 /// The standby tasks of `service`.
@@ -75,7 +75,7 @@ fn running(view: &View, service: &Service) -> Standby {
     let runs = |task: &&Task| task.is_wanted() && task.status.state == TaskState::Running;
     for task in view.tasks_of(service.id).filter(runs) {
         let node = task.node.and_then(|node| view.node(node));
-        if let Some(node) = node.filter(|node| node.description.has(capability::STANDBY))
+        if let Some(node) = node
             && record.slots.len() < NODES_MAX
         {
             record.slots.entry(node.id).or_insert(task.slot.number());
@@ -95,7 +95,6 @@ fn task(view: &View, service: &Service, node: Id<Node>, slot: u64) -> Option<Tas
         && view.service_settings(service).devices.is_empty()
         && view.service_settings(service).docker_api.is_none()
         && node.spec.availability == Availability::Active
-        && node.description.has(capability::STANDBY)
         && spec.placement.constraints.iter().all(holds);
     if !is_possible {
         return None;

@@ -7,10 +7,9 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::levels::TRIGGERS_LEVEL;
 use skep_api::{
-    CronRun, CronTrigger, Error, ErrorKind, Id, Result, STACK_LABEL, Service, Task, Time,
-    TriggerGrant, TriggerSummary, excerpt,
+    CronRun, CronTrigger, Error, Id, Result, STACK_LABEL, Service, Task, Time, TriggerGrant,
+    TriggerSummary, excerpt,
 };
 
 use crate::state::cron::Timetable;
@@ -72,15 +71,6 @@ fn record(view: &View, service: &Service, found: Option<TriggerSummary>) -> Resu
 
 fn check(view: &View, service: &Service, summary: &TriggerSummary) -> Result<()> {
     let name = &service.spec.name;
-    if view.level() < TRIGGERS_LEVEL {
-        let message = format!(
-            "service {name}: Redis, MQTT and cron triggers need feature level {TRIGGERS_LEVEL}, and \
-             the swarm has {}",
-            view.level()
-        );
-        let error = Error::new(ErrorKind::FailedPrecondition, message);
-        return Err(error.hint("upgrade all managers first"));
-    }
     if service.spec.mode.is_job() {
         let message = format!("service {name}: an app that waits for events cannot run as a job");
         return Err(Error::invalid(message).hint("set the mode to `replicated` or `global`"));

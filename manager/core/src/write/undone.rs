@@ -9,8 +9,7 @@ use crate::state::{Change, UndoneDeploy, View};
 pub(crate) fn record(view: &View, id: Id<Service>, cause: &str) -> Option<Change> {
     let service = view.service(id)?;
     let record = UndoneDeploy { version: service.spec_version.0, cause: cause.to_owned() };
-    let change = view.put_record(&id.to_string(), &service.meta.stack, &record);
-    view.can_store(&change).then_some(change)
+    Some(view.put_record(&id.to_string(), &service.meta.stack, &record))
 }
 
 /// The deploy of `service` that was undone at or after `start`.

@@ -2,13 +2,11 @@
 //!
 //! | `ui-host` is set | result |
 //! |---|---|
-//! | below feature level 6 | refused |
 //! | to the host of a route, or one that a stack's wildcard matches | refused |
 //! | to a host that a tenant has by default | refused |
 //! | while a service publishes a node's HTTP or HTTPS port | refused |
 //! | with a `ui-secret` that does not exist, or belongs to a stack | refused |
 
-use skep_api::levels::UI_HOST_LEVEL;
 use skep_api::{Error, ErrorKind, NodeState, Protocol, Result, RoutePorts, SwarmSettings};
 
 use crate::query::secrets::named::resolve_in;
@@ -41,13 +39,6 @@ pub(crate) fn check_settings(view: &View, new: &SwarmSettings) -> Result<()> {
     let refused = |why: String| {
         Error::new(ErrorKind::FailedPrecondition, format!("cannot serve the web UI: {why}"))
     };
-    if view.level() < UI_HOST_LEVEL {
-        let why = format!(
-            "ui-host needs feature level {UI_HOST_LEVEL}, and the swarm has {}",
-            view.level()
-        );
-        return Err(refused(why).hint("upgrade every manager; `skep node ls` shows their versions"));
-    }
     if !secret.is_empty() && resolve_in(view, "", secret).is_none() {
         return Err(refused(format!("there is no secret `{secret}` outside the stacks"))
             .hint("run `skep secret create NAME FILE` with the certificate chain and key as PEM"));

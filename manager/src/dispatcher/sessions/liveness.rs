@@ -105,10 +105,12 @@ impl NodeEntry {
 }
 
 impl Sessions {
-    /// Gives the node a deadline to return to this new leader.
-    pub(crate) fn await_failover(&mut self, node: Id<Node>, from: Time, period: Duration) {
-        self.await_return(node, from, period);
-        self.returning.insert(node);
+    /// Gives the node a deadline to return to this new leader, unless it is held and so cannot.
+    pub(crate) fn await_failover(&mut self, node: &Node, from: Time, period: Duration) {
+        if !node.is_held() {
+            self.await_return(node.id, from, period);
+            self.returning.insert(node.id);
+        }
     }
 
     /// Records that the node has asked for a session. Only its first request of a term counts.
@@ -206,6 +208,8 @@ impl Sessions {
 
 #[cfg(test)]
 mod tests {
+    use skep_api::membership::FEATURE_LEVEL;
+
     use super::*;
     use crate::dispatcher::sessions::{Goodbye, Session};
 
@@ -215,6 +219,21 @@ mod tests {
 
     fn at(millis: u64) -> Time {
         Time::from_secs(1000).after(Duration::from_millis(millis))
+    }
+
+    fn node(id: Id<Node>, level: u32) -> Node {
+        let (meta, spec, status, role, seat) = Default::default();
+        let description = skep_api::NodeDescription { level, ..Default::default() };
+        Node { id, meta, spec, description, status, role, seat }
+    }
+
+    #[test]
+    fn a_new_leader_sets_no_deadline_for_a_held_node() {
+        for (level, is_lost) in [(0, true), (3, false), (10, false), (FEATURE_LEVEL, true)] {
+            let mut sessions = Sessions::default();
+            sessions.await_failover(&node(NODE, level), at(0), Duration::from_secs(1));
+            assert_eq!(!sessions.expire(at(400_000)).is_empty(), is_lost, "{level}");
+        }
     }
 
     /// Plays `events`, each a word and a time in milliseconds, after a first heartbeat at 0. Returns
@@ -243,7 +262,11 @@ mod tests {
                     "other-awaited" | "other-returns" | "other-reconnects" => {
                         let other = Id::from_u128(100 + u128::from(millis));
                         if event != "other-reconnects" {
-                            sessions.await_failover(other, now, Duration::from_secs(3600));
+                            sessions.await_failover(
+                                &node(other, FEATURE_LEVEL),
+                                now,
+                                Duration::from_secs(3600),
+                            );
                         }
                         if event != "other-awaited" {
                             sessions.note_return(other, now);

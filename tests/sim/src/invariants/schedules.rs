@@ -60,7 +60,7 @@ pub(super) fn at_rest(view: &View, now: Time) -> Checked {
                 let node = task.slot.node().and_then(|node| view.node(node));
                 task.job_iteration < status.iteration
                     && !task.status.state.is_terminal()
-                    && node.is_some_and(|it| it.description.has(skep_api::capability::SCHEDULES))
+                    && node.is_some()
             });
         if is_off || (all_ready && !waits && works != status.is_running()) {
             return Err(format!("{} is stuck: {status:?}", job.spec.name));

@@ -67,8 +67,6 @@ struct Plan {
     is_late: bool,
     declares_port: bool,
     uses_port: bool,
-    /// Whether the nodes advertise this release's capabilities.
-    is_upgraded: bool,
     guards: Option<Guards>,
 }
 
@@ -89,7 +87,6 @@ impl Plan {
             is_late: nodes > 1 && chance.toss(),
             declares_port: has_port,
             uses_port: has_port,
-            is_upgraded: true,
             guards: None,
         }
     }
@@ -150,9 +147,8 @@ fn run_site(
 ) -> Report {
     let adjust = |features: &mut Features| {
         (features.nodes, features.compat) = (plan.nodes, Compat::Skep);
-        let routes = if plan.is_upgraded { Use::Often } else { Use::Never };
-        features.reports_resuming = plan.is_upgraded;
-        features.habits = Habits { routes, ..Habits::default() };
+        features.reports_resuming = true;
+        features.habits = Habits { routes: Use::Often, ..Habits::default() };
         let skew_max_ms = features.faults.skew_max_ms;
         features.faults = Faults { delay_max_ms: 100, skew_max_ms, ..Faults::default() };
     };
@@ -409,8 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn the_checks_fail_for_a_released_worker_and_for_an_undeclared_port() {
-        assert!(finds("working", |plan| Plan { is_upgraded: false, ..plan }));
+    fn the_checks_fail_for_an_undeclared_port() {
         assert!(finds("serial_port", |plan| Plan { declares_port: false, ..plan }));
     }
 }

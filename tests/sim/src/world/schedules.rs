@@ -1,5 +1,5 @@
 //! A scenario: a device runs a scheduled job through faults of its link, power, clock and disk,
-//! and through updates, drains and its own upgrade.
+//! and through updates and drains.
 //!
 //! | invariant | the device |
 //! |---|---|
@@ -17,8 +17,8 @@ use skep_api::{
     ScheduleStatus, Service, ServiceSpec, Task, Time,
 };
 use skep_manager_core::{
-    Change, FEATURE_LEVEL, Object, ServiceWrite, admit_create_service, admit_node_runs,
-    admit_update_service, run_totals,
+    Change, Object, ServiceWrite, admit_create_service, admit_node_runs, admit_update_service,
+    run_totals,
 };
 use skep_worker_core::Kept;
 
@@ -99,14 +99,7 @@ impl Site {
         self.world.begin()?;
         self.pass(2_000)?;
         self.deploy()?;
-        let upgrade_at = self.world.chance.below(3);
-        for round in 0..8 {
-            if round == upgrade_at {
-                self.cut_power();
-                let description = &mut self.agent().description;
-                description.level = FEATURE_LEVEL;
-                description.advertise(&["wasip2"], &["command", "http"], &[]);
-            }
+        for _ in 0..8 {
             let time = self.world.chance.below(12_000);
             self.pass(time)?;
             self.disturb()?;

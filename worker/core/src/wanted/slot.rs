@@ -275,8 +275,7 @@ impl WantedSet {
         }
     }
 
-    /// Takes the stand-ins out of cached items. The cache lists them as to be removed, so that an
-    /// earlier release does not run them without their extensions.
+    /// Takes the stand-ins out of cached items. The cache lists them as to be removed.
     pub(super) fn resume_stand_ins(&mut self, items: &mut Vec<AssignmentItem>) {
         let keys = BTreeSet::from_iter(items.iter().map(AssignmentItem::key));
         items.retain(|item| match item {

@@ -206,8 +206,7 @@ fn entries(view: &View, service: Id<Service>) -> &[Connectivity] {
 
 fn put(view: &View, service: &Service, entries: Vec<Connectivity>) -> Option<Change> {
     let record = RetainedConnectivity { entries };
-    let change = view.put_record(&service.id.to_string(), &service.meta.stack, &record);
-    view.can_store(&change).then_some(change)
+    Some(view.put_record(&service.id.to_string(), &service.meta.stack, &record))
 }
 
 fn retain_versions(all: &mut Vec<Connectivity>, stays: &dyn Fn(&u64) -> bool) {

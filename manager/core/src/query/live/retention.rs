@@ -277,8 +277,7 @@ impl RetainedRoutes {
             routes.iter_mut().for_each(|route| route.port = None);
             self.push(SpecVersion(all.last()?.until), routes);
         }
-        let put = view.put_record(&service.id.to_string(), &service.meta.stack, &self);
-        view.can_store(&put).then_some(put)
+        Some(view.put_record(&service.id.to_string(), &service.meta.stack, &self))
     }
 }
 

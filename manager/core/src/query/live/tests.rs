@@ -12,7 +12,6 @@ const RELEASE: &str = "update web image=web:2\nrun";
 
 fn deployed(settings: &str) -> Cluster {
     let mut swarm = cluster("node n1 memory=1g\nsecret key\nnet back");
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     swarm.run(&format!("svc web {settings}\nrun"));
     swarm
 }
@@ -227,7 +226,6 @@ fn content_that_the_previous_version_cannot_start_with_stops_no_further_task() {
 #[test]
 fn a_deploy_of_a_changed_secret_alone_is_a_rotation() {
     let mut swarm = cluster("node n1");
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     for (image, content, expected) in [
         ("image=web:1", "a", "1a 1a"),
         ("image=web:2", "a", "2a 1a"),

@@ -3,7 +3,7 @@ use skep_api::{Provenance, RouteSpec, STACK_LABEL};
 use super::*;
 use crate::state::{Loan, StackRestore};
 use crate::tests::{Cluster, cluster, service_spec};
-use crate::{Change, Content, FEATURE_LEVEL, Prune, StackRequest, StoreName, admit_stack};
+use crate::{Content, Prune, StackRequest, StoreName, admit_stack};
 
 const SETTLE: &str = "run\nwait 30\nrun";
 const USES: &str = "image=web:1 volume=data secret=key config=file net=back";
@@ -13,7 +13,6 @@ fn swarm() -> Cluster {
     let key = crate::tests::secret_spec("key", "long-enough-for-an-upstream");
     let created = crate::admit_create_secret(&swarm.view(), key, &mut swarm.ids).unwrap();
     swarm.apply(created.changes);
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     swarm
 }
 

@@ -2,7 +2,7 @@
 //!
 //! | a slot of a service with `stay_on_disconnect` | its node may |
 //! |---|---|
-//! | belongs to a job, or is on a drained node or one of an earlier release | only restart a failed run, like any node |
+//! | belongs to a job, or is on a drained node | only restart a failed run, like any node |
 //! | is a replica that another node could take | also restart the task that it was told to run, however that ends |
 //! | is global, or a replica that suits no other node | also start a held task, and return to the fallback |
 //!
@@ -17,7 +17,7 @@ pub(crate) mod release;
 
 use skep_api::{
     Availability, Compat, Id, Node, Service, Slot, SlotGrant, Task, TaskState, UpdateFailureAction,
-    UpdateState, Verdict, capability,
+    UpdateState, Verdict,
 };
 
 use crate::query::depends_on::Gates;
@@ -136,9 +136,7 @@ pub(crate) fn stays(view: &View, service: &Service) -> bool {
 fn owner<'a>(view: &'a View, task: &Task) -> Option<(&'a Service, &'a Node)> {
     let service = view.service(task.service).filter(|service| stays(view, service))?;
     let node = view.node(task.node?)?;
-    let owns = task.desired < TaskState::Remove
-        && node.spec.availability != Availability::Drain
-        && node.description.has(capability::OWNED_SLOTS);
+    let owns = task.desired < TaskState::Remove && node.spec.availability != Availability::Drain;
     owns.then_some((service, node))
 }
 

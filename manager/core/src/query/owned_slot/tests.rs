@@ -14,7 +14,7 @@ const RETURNS: &str =
 /// Runs `script` with two nodes that own their slots, and no history to spare.
 pub(crate) fn devices(script: &str) -> Cluster {
     let mut swarm = cluster("node n1\nnode n2\nhistory 0");
-    let mut changes = vec![Change::Level(FEATURE_LEVEL)];
+    let mut changes = Vec::new();
     for mut node in swarm.view().nodes().cloned() {
         node.description.level = FEATURE_LEVEL;
         node.description.advertise(&["wasip2"], &["command", "http"], &[]);

@@ -18,7 +18,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use skep_api::levels::FAILED_REQUESTS_LEVEL;
 use skep_api::{
     Compat, Id, LatestRequests, Node, Portion, RequestOutcomes, RolloutStage, Service, Slot, Task,
     Time, UpdateState,
@@ -89,8 +88,7 @@ impl RequestTally {
             tasks.retain(|task, _| view.task(*task).is_some());
             view.service(*service).is_some_and(|it| judged(view, it).is_some())
         });
-        let services = judged_services(view).filter(|_| view.level() >= FAILED_REQUESTS_LEVEL);
-        services.filter_map(|service| self.judge_service(view, service, now)).collect()
+        judged_services(view).filter_map(|service| self.judge_service(view, service, now)).collect()
     }
 
     fn judge_service(&self, view: &View, service: &Service, now: Time) -> Option<Change> {
@@ -275,7 +273,7 @@ pub(crate) fn is_reported(view: &View, task: &Task) -> bool {
 pub(crate) fn report_delay(view: &View, service: &Service, watch: Duration) -> Duration {
     let has_requests = service.workload.as_ref().is_some_and(|it| it.kind.takes_requests())
         || view.get::<ServiceTriggers>(&service.id.to_string()).is_some();
-    match has_requests && view.level() >= FAILED_REQUESTS_LEVEL {
+    match has_requests {
         true => REPORT_DELAY_MAX.min(watch.saturating_mul(2)),
         false => Duration::ZERO,
     }

@@ -6,8 +6,8 @@ use super::*;
 use crate::tests::{Cluster, cluster};
 use crate::write::calendar::{SwarmClock, follow};
 use crate::{
-    FEATURE_LEVEL, Object, Promotion, RolloutStatus, Store, admit_abort_rollout,
-    admit_promote_rollout, admit_remove_secret, note_rollouts, pinned_digest, rollout_status,
+    Object, Promotion, RolloutStatus, Store, admit_abort_rollout, admit_promote_rollout,
+    admit_remove_secret, note_rollouts, pinned_digest, rollout_status,
 };
 
 const NODES: &str = "node n1\nnode n2\nnode n3\nnode n4";
@@ -18,7 +18,6 @@ const UPDATE: &str = "update web image=web:2\nrun";
 /// `web:1` on four nodes, with these stages and settings.
 fn deployed(stages: &str, settings: &str) -> Cluster {
     let mut swarm = cluster(NODES);
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     swarm.run(&format!("secret key\nsvc web label=skep.rollout:[{stages}] {settings}\nrun"));
     swarm
 }
@@ -457,15 +456,13 @@ fn a_record_that_precedes_its_update_is_kept() {
 
 #[test]
 fn stages_are_refused_where_they_could_not_work() {
-    for (level, settings, expected) in [
-        (5, "label=skep.rollout:1", "needs feature level 6"),
-        (6, "label=skep.rollout:1 mode=global-job", "a global job has no rolling updates"),
-        (6, "label=skep.rollout:1 update.action=continue", "would ignore stages"),
-        (6, "label=skep.rollout:ring==a", "its key is unknown"),
-        (6, "label=skep.rollout:node.id==", "value '' is invalid"),
+    for (settings, expected) in [
+        ("label=skep.rollout:1 mode=global-job", "a global job has no rolling updates"),
+        ("label=skep.rollout:1 update.action=continue", "would ignore stages"),
+        ("label=skep.rollout:ring==a", "its key is unknown"),
+        ("label=skep.rollout:node.id==", "value '' is invalid"),
     ] {
         let mut swarm = cluster("node n1");
-        swarm.apply(vec![Change::Level(level)]);
         let spec = crate::tests::service_spec("web", &Vec::from_iter(settings.split(' ')));
         let error = crate::admit_create_service(&swarm.view(), spec, &mut swarm.ids).unwrap_err();
         assert!(error.message.contains(expected), "{settings}: {error}");

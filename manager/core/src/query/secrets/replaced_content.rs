@@ -35,8 +35,7 @@ pub(crate) fn note(
         digests.remove(DIGESTS_MAX / 2);
     }
     let record = ReplacedContent { digests };
-    let change = view.put_record(&key, stack, &record);
-    (!stack.is_empty() && record != before && view.can_store(&change)).then_some(change)
+    (!stack.is_empty() && record != before).then(|| view.put_record(&key, stack, &record))
 }
 
 /// Whether a rotation has replaced `data` in a secret.

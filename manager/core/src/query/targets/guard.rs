@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
     Availability, CollectMap, ComponentSpec, Id, Mode, Node, NodeState, Service, Slot, SpecVersion,
-    Task, TaskState, Time, UpdateGuard, UpdateReadiness, capability,
+    Task, TaskState, Time, UpdateGuard, UpdateReadiness,
 };
 
 use super::{HoldReason, Target};
@@ -36,6 +36,7 @@ pub(super) fn target(
 ) -> Option<Target> {
     let node = guarded_node(view, service, slot)?;
     if view.is_lost(node.id)
+        || node.is_held()
         || !is_offered(view, service, node)
         || overridden(view, service, node.id).is_some()
     {
@@ -147,11 +148,8 @@ pub(crate) fn guarded_node<'a>(view: &'a View, service: &Service, slot: Slot) ->
         !task.status.state.is_terminal()
             && is_barred(view, &Task { desired: TaskState::Running, ..task.clone() })
     };
-    view.node(id).filter(|node| {
-        node.spec.availability != Availability::Drain
-            && node.description.has(capability::UPDATE_GUARDS)
-            && !tasks().any(must_stop)
-    })
+    view.node(id)
+        .filter(|node| node.spec.availability != Availability::Drain && !tasks().any(must_stop))
 }
 
 fn is_offered(view: &View, service: &Service, node: &Node) -> bool {

@@ -19,8 +19,7 @@ pub fn admit_resuming_report(
         return view.remove_record::<Resuming>(&key);
     }
     let record = Resuming { tasks };
-    let change = (view.get(&key) != Some(&record)).then(|| view.put_record(&key, "", &record));
-    change.filter(|change| view.can_store(change))
+    (view.get(&key) != Some(&record)).then(|| view.put_record(&key, "", &record))
 }
 
 pub(crate) fn is_resuming(view: &View, task: &Task) -> bool {

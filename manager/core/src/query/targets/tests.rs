@@ -381,7 +381,6 @@ fn a_pin_says_what_it_cannot_hold() {
     let mut unconfirmed = catching_up("");
     report(&mut unconfirmed, "web.n1", TaskState::Running, Verdict::Unconfirmed);
     for (swarm, stack, words) in [
-        (cluster("node n1\nsvc web mode=global\nrun"), None, "needs feature level 8"),
         (devices("svc web replicas=2"), None, "runs no global service"),
         (devices("svc web mode=global"), Some("typo"), "stack `typo` not found"),
         (unconfirmed, None, "has yet to confirm"),

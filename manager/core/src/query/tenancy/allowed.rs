@@ -31,13 +31,8 @@ pub(crate) fn check_runnable(view: &View, tenant: &Tenant, task: &Task) -> Resul
     check_task(view, tenant, task).map_err(|error| error.message)
 }
 
-/// Whether `node` may run tasks of `tenant`. Older nodes would run them unconfined.
+/// Whether the tenant's policy allows `node`.
 pub(crate) fn allows_node(tenant: &Tenant, node: &Node) -> bool {
-    node.description.has(skep_api::capability::TENANTS) && policy_allows(tenant, node)
-}
-
-/// Whether the tenant's policy allows `node`, whatever its capabilities.
-pub(crate) fn policy_allows(tenant: &Tenant, node: &Node) -> bool {
     let policy = &tenant.policy;
     let holds = |text: &String| Constraint::parse(text).is_ok_and(|one| one.holds(node));
     (policy.nodes.is_empty() || policy.nodes.iter().any(|name| is_named(node, name)))

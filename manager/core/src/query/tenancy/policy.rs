@@ -17,7 +17,6 @@
 
 use std::path::{Component, Path};
 
-use skep_api::levels::APP_HOSTS_LEVEL;
 use skep_api::{
     Destination, EXTRA_HOSTS_LABEL, Error, ErrorKind, LogGrant, MountKind, PortConfig, PublishMode,
     Result, RouteSpec, Service, ServiceOptions, ServiceSpec, Task, TaskState, Tenant, excerpt,
@@ -167,17 +166,6 @@ impl Check<'_> {
             }
             if own.is_none() || self.view.tenants().any(takes_from) {
                 return Err(self.denied_route(&self.tenant.domains(shared), &host));
-            }
-            let is_stated = self.tenant.policy.domains.iter().any(|domain| covers(domain, &host));
-            if self.tenant.has_app_host(shared, &host)
-                && !is_stated
-                && self.view.level() < APP_HOSTS_LEVEL
-            {
-                return Err(self.denied(&format!("a route for {host}")).hint(format!(
-                    "such a host needs feature level {APP_HOSTS_LEVEL}; use a host under {}, or \
-                     upgrade every manager",
-                    self.tenant.domains(shared).join(" or ")
-                )));
             }
         }
         Ok(())

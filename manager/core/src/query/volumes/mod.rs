@@ -14,12 +14,11 @@
 //! A copy that is gone from its disk without a removal is *missing*. It keeps its role, and no task
 //! creates it again until an operator abandons it.
 
-pub(crate) mod released;
+pub(crate) mod migrate;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::levels::VOLUME_RECORDS_LEVEL;
 use skep_api::{Id, Mode, Node, Service, Slot, Task, TaskState, Time, standalone};
 
 use crate::query::mounts::{Mounts, split_key};
@@ -66,17 +65,17 @@ pub struct CopyStatus {
 
 impl View {
     pub(crate) fn volumes(&self) -> Vec<Cow<'_, Volume>> {
-        self.with_released(self.all::<Volume>().map(|(_, it)| it), None)
+        self.with_unmigrated(self.all::<Volume>().map(|(_, it)| it), None)
     }
 
     /// The volumes of one name. Replicas on different nodes have separate ones.
     pub(crate) fn volumes_named(&self, name: &str) -> Vec<Cow<'_, Volume>> {
-        self.with_released(self.stored_volumes(name), Some(name))
+        self.with_unmigrated(self.stored_volumes(name), Some(name))
     }
 
     /// The volume whose current copy is on `node`.
     pub(crate) fn volume(&self, name: &str, node: Id<Node>) -> Option<Cow<'_, Volume>> {
-        let derived = || released::read(self, Some(name)).into_iter().find(|it| it.node == node);
+        let derived = || migrate::read(self, Some(name)).into_iter().find(|it| it.node == node);
         let stored = self.get::<Volume>(&copy_key(name, node)).map(Cow::Borrowed);
         stored.or_else(|| derived().map(Cow::Owned)).filter(|it| !it.is_removed)
     }
@@ -104,7 +103,7 @@ impl View {
     pub fn held_volume(&self, name: &str, node: Id<Node>) -> Option<HeldVolume> {
         match self.volume_pages(node).next() {
             Some(_) => self.reported_volume(name, node).cloned(),
-            None => released::unreported(self, node).remove(name),
+            None => migrate::unreported(self, node).remove(name),
         }
     }
 
@@ -169,16 +168,16 @@ impl View {
     pub fn volumes_on(&self, node: Id<Node>) -> BTreeMap<String, HeldVolume> {
         match self.volume_pages(node).next() {
             Some(_) => self.volume_pages(node).flat_map(|it| it.volumes.clone()).collect(),
-            None => released::unreported(self, node),
+            None => migrate::unreported(self, node),
         }
     }
 
-    fn with_released<'a>(
+    fn with_unmigrated<'a>(
         &'a self,
         stored: impl Iterator<Item = &'a Volume>,
         name: Option<&str>,
     ) -> Vec<Cow<'a, Volume>> {
-        let derived = released::read(self, name).into_iter();
+        let derived = migrate::read(self, name).into_iter();
         let derived = derived.filter(|it| self.get::<Volume>(&it.key()).is_none());
         stored.map(Cow::Borrowed).chain(derived.map(Cow::Owned)).collect()
     }
@@ -350,13 +349,9 @@ impl<'a> Mounts<'a> {
         for name in self.portable_names() {
             let volumes = view.volumes_named(&name);
             for copy in volumes.iter().filter(|it| self.may_use(it)).flat_map(|it| &it.earlier) {
-                // Up to 0.6.0, a slot could return to a copy that it had left.
-                let earlier =
-                    view.earlier_copy(&name, copy.node).filter(|(_, cause)| match cause {
-                        CopyCause::Blank => false,
-                        CopyCause::Left => view.level() >= VOLUME_RECORDS_LEVEL,
-                        _ => true,
-                    });
+                let earlier = view
+                    .earlier_copy(&name, copy.node)
+                    .filter(|(_, cause)| *cause != CopyCause::Blank);
                 found.extend(earlier.map(|(volume, _)| (copy.node, volume)));
             }
         }

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use skep_api::{Compat, ComponentSpec, Mode, Origin, Task, TaskState, capability};
+use skep_api::{Compat, ComponentSpec, Mode, Origin, Task, TaskState};
 
 use crate::query::mounts::has_volumes;
 use crate::query::outdated::is_up_to_date;
@@ -50,11 +50,6 @@ fn may_finish(view: &View, task: &Task) -> bool {
                 && other.start_after.is_none()
         })
     };
-    let ends_when_idle = || {
-        let node = task.node.and_then(|node| view.node(node));
-        is_handler(view, task)
-            || node.is_some_and(|node| node.description.has(capability::IDLE_STOP))
-    };
     let holds_up_successor = || {
         has_volumes(&service.spec)
             && view.tasks_in(task.service, task.slot).any(|other| other.is_wanted())
@@ -63,7 +58,6 @@ fn may_finish(view: &View, task: &Task) -> bool {
         && matches!(service.spec.mode, Mode::Replicated { .. })
         && ((task.desired == TaskState::Remove && !holds_up_successor()) || has_moved())
         && is_up_to_date(view, service, task)
-        && ends_when_idle()
 }
 
 /// A handler ends with its last request or event.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use skep_api::{
     Item, PortConfig, RouteBackend, RouteSpec, RoutedTask, Service, ServiceRoutes, Tenant,
-    capability,
 };
 
 use super::route;
@@ -68,10 +67,10 @@ fn with_options(
     items
 }
 
-/// The tasks that receive routed requests. A node of an earlier release would refuse them.
+/// The tasks that receive routed requests.
 pub(crate) fn routed_tasks(view: &View, service: &Service) -> impl Iterator<Item = RoutedTask> {
     view.tasks_of(service.id).filter(|task| route::serves(view, task)).filter_map(|task| {
-        let node = view.node(task.node?).filter(|node| node.description.has(capability::ROUTES))?;
+        let node = view.node(task.node?)?;
         Some(RoutedTask { task: task.id, node: node.id })
     })
 }

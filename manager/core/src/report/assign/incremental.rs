@@ -160,9 +160,7 @@ impl<C: Default> Assigner<C> {
                 items
             });
         }
-        if own.is_extended {
-            chosen.extend([Part::Services, Part::Swarm]);
-        }
+        chosen.extend([Part::Services, Part::Swarm]);
         chosen.extend(own.is_called.then_some(Part::Removed));
         let before = std::mem::replace(&mut subscriber.parts, chosen);
         replace(&mut subscriber.own, own.items, Sharing::Private) || before != subscriber.parts

@@ -42,10 +42,8 @@ pub fn assignments(view: &View, node: Id<Node>) -> BTreeMap<AssignmentKey, Assig
     let mut items = own.items;
     items.extend(own.networks.iter().flat_map(|network| parts::of_network(view, *network)));
     items.extend(view.services().flat_map(|service| parts::ports(view, service)));
-    if own.is_extended {
-        items.extend(view.services().flat_map(|service| parts::of_service(view, service)));
-        items.extend(parts::of_swarm(view));
-    }
+    items.extend(view.services().flat_map(|service| parts::of_service(view, service)));
+    items.extend(parts::of_swarm(view));
     if own.is_called {
         items.extend(peer::removed(view));
     }
@@ -108,7 +106,7 @@ fn assignment(view: &View, task: &Task) -> Option<Assignment> {
         created_at: task.meta.created_at,
         desired: match task.desired {
             _ if is_orphan => skep_api::TaskState::Remove,
-            // Only its schedule starts it, also if an earlier release finds it in the node's cache.
+            // Only its schedule starts it.
             skep_api::TaskState::Complete if task.is_standing() => skep_api::TaskState::Ready,
             desired => desired,
         },

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use skep_api::{
     Assignment, Id, Item, Network, Node, NodeExtension, OrderBy, PortAddress, Service, TaskState,
-    capability,
 };
 
 use super::{assignment, contents, extension, peer, port_address, route};
@@ -24,8 +23,6 @@ pub(super) struct Own {
     pub(super) networks: BTreeSet<Id<Network>>,
     /// Whether other nodes may call its tasks.
     pub(super) is_called: bool,
-    /// Whether it reads extensions, and so receives [`of_service`] and [`of_swarm`].
-    pub(super) is_extended: bool,
 }
 
 /// What every node's settings say about all services. Inputs: the services and their retained ports.
@@ -43,16 +40,15 @@ impl Common {
     }
 }
 
-/// A service's items for every node that reads extensions. Inputs: the service, its tasks and their
+/// A service's routes, and its ports on single addresses. Inputs: the service, its tasks and their
 /// nodes.
 pub(super) fn of_service(view: &View, service: &Service) -> Vec<Item> {
     let mut items = super::http_routes::items(view, service);
-    // A node of an earlier release would open these ports on every address.
     items.extend(route::ingress_routes(view, service, |port| port.host_ip().is_some()));
     peer::with_places(view, items)
 }
 
-/// The swarm's items for every node that reads extensions. It reads no service, task or node.
+/// The swarm's items for every node. It reads no service, task or node.
 pub(super) fn of_swarm(view: &View) -> Vec<Item> {
     let mut items = crate::write::certificates::assignments(view);
     items.extend(super::storage::tombstones(view));
@@ -64,25 +60,22 @@ fn of_node(view: &View, node: Id<Node>) -> Vec<Item> {
     crate::write::stores::assignments(view, node)
 }
 
-/// The node's settings, unless they are the default. Inputs: those of [`own`], and the services with
-/// local traffic.
+/// The node's settings. Inputs: those of [`own`], and the services with local traffic.
 fn node_extension(
     view: &View,
     node: Id<Node>,
     networks: &BTreeSet<Id<Network>>,
     common: &Common,
-) -> Option<Item> {
+) -> Item {
     let mut extension = NodeExtension {
         trusted_proxies: view.swarm_settings().trusted_proxies.clone(),
         ..Default::default()
     };
     extension.web_ui_host.clone_from(&view.swarm_settings().web_ui.host);
     extension.tenant_domain.clone_from(&view.swarm_settings().tenant_domain);
-    extension.allows_layers =
-        view.node(node).is_some_and(|it| it.description.has(capability::LAYERS));
+    extension.allows_layers = true;
     extension.ingress_network = view
         .network_named(crate::INGRESS_NETWORK)
-        .filter(|_| view.node(node).is_some_and(|it| it.description.has(capability::EXEC)))
         .map(|network| (network.id, network.subnet.clone()));
     extension.update_guards = crate::query::targets::guard::of_node(view, node);
     extension.shell = view.shell_for(node);
@@ -93,11 +86,11 @@ fn node_extension(
     extension.standalone.clone_from(&common.standalone);
     extension.port_addresses.clone_from(&common.ingress);
     extension.port_addresses.extend(port_address::of_host(view, node));
-    (extension != NodeExtension::default()).then(|| Item::Node(Arc::new(extension)))
+    Item::Node(Arc::new(extension))
 }
 
-/// A service's ports for nodes of every release. Inputs: the service, its tasks and their nodes; all
-/// services and nodes while it retains ports.
+/// A service's ports on every address. Inputs: the service, its tasks and their nodes; all services
+/// and nodes while it retains ports.
 pub(super) fn ports(view: &View, service: &Service) -> Vec<Item> {
     let routes = route::ingress_routes(view, service, |port| port.host_ip().is_none());
     peer::with_places(view, routes.collect())
@@ -113,9 +106,7 @@ pub(super) fn of_network(view: &View, network: Id<Network>) -> Vec<Item> {
 /// stores. A home node also reads all services, tasks and nodes.
 /// An owned slot also reads which nodes suit its service, and the services that it waits for.
 pub(super) fn own(view: &View, node: Id<Node>, common: &Common) -> Own {
-    let is_extended =
-        view.node(node).is_some_and(|node| node.description.has(capability::EXTENSIONS));
-    let mut own = Own { is_extended, ..Own::default() };
+    let mut own = Own::default();
     for task in view.tasks_on(node).filter(|task| task.status.state >= TaskState::Assigned) {
         own.items.extend(assignment(view, task).map(|task| Item::Task(Box::new(task))));
         let is_owned = has_grant(view, task);
@@ -157,10 +148,6 @@ pub(super) fn own(view: &View, node: Id<Node>, common: &Common) -> Own {
     active.order_by_key(|task| (route::serves(view, task), task.is_active()));
     own.items.extend(active.into_iter().flat_map(|task| route::host_routes(view, task)));
     own.items.extend(of_node(view, node));
-    if is_extended {
-        own.items.extend(node_extension(view, node, &own.networks, common));
-    } else {
-        crate::report::released::withhold(view, node, &mut own.items);
-    }
+    own.items.push(node_extension(view, node, &own.networks, common));
     own
 }

@@ -169,13 +169,13 @@ fn port_in_use(view: &View, task: &Task, node: &Node) -> String {
 
 /// Why a global service has no new task there.
 pub(super) fn closed(node: &Node) -> String {
-    let takes =
-        node.status.state == NodeState::Ready && node.spec.availability == Availability::Active;
+    let takes = crate::query::nodes::is_ready(node);
     if takes { "does not meet the constraints".to_owned() } else { not_ready(node) }
 }
 
 fn not_ready(node: &Node) -> String {
     let state = match (node.status.state, node.spec.availability) {
+        _ if node.is_held() => return "needs an upgrade".to_owned(),
         (NodeState::Ready, Availability::Pause) => return "is paused".to_owned(),
         (NodeState::Ready, _) => return "is drained".to_owned(),
         (state, _) => state.name().to_lowercase(),

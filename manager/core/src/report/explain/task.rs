@@ -117,7 +117,9 @@ pub(super) fn on_its_node(view: &View, task: &Task, now: Time) -> Vec<String> {
     if !why.is_empty() {
         lines.push(format!("on {name} by {}", why.join(", ")));
     }
-    if matches!(node.status.state, NodeState::Unknown | NodeState::Disconnected) {
+    if node.is_held() {
+        lines.push(format!("node {name} needs an upgrade: the task's status may be stale"));
+    } else if matches!(node.status.state, NodeState::Unknown | NodeState::Disconnected) {
         let state = node.status.state.name().to_lowercase();
         lines.push(format!("node {name} is {state}: the task's status may be stale"));
     }

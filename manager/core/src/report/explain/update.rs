@@ -56,6 +56,10 @@ fn waits(view: &View, service: &Service, wait: UpdateWait, now: Time) -> Vec<Str
             }
             lines
         }
+        (UpdateReason::Upgrade(node), _) => vec![format!(
+            "waits for node {} to be upgraded",
+            crate::query::moves::hostname(view, node)
+        )],
         (UpdateReason::Delay, Some(more)) => vec![format!("waits {more}: the delay between tasks")],
         (UpdateReason::Delay, None) => vec!["waits for the delay between tasks".to_owned()],
         (UpdateReason::Monitor, Some(more)) => vec![format!("watches the new tasks for {more}")],

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use skep_api::{Error, ErrorKind, Result, Time, excerpt, format_duration};
+use skep_api::{Error, Result, Time, excerpt, format_duration};
 
 use crate::state::{Acknowledgement, Change, Problem, View};
 
@@ -36,15 +36,7 @@ impl Acknowledgement {
                     .hint("omit it to acknowledge the problem until it changes"));
             }
         };
-        let change = view.put_record(&problem.id, "", &record);
-        if !view.can_store(&change) {
-            let message =
-                format!("acknowledgements need feature level 9; this is {}", view.level());
-            return Err(
-                Error::new(ErrorKind::FailedPrecondition, message).hint("upgrade every manager")
-            );
-        }
-        Ok(change)
+        Ok(view.put_record(&problem.id, "", &record))
     }
 
     /// Admits the end of an acknowledgement. One whose problem is absent is named by its ID.

@@ -2,6 +2,7 @@
 //!
 //! | a node | problem |
 //! |---|---|
+//! | is [held](crate::query::held) | `node-unreachable`, which asks for the upgrade |
 //! | is a worker that is not ready, and is drained or replaced by another node | none |
 //! | is down | `node-down`, which includes the problems that follow from it |
 //! | has a condition | the condition's name |
@@ -18,11 +19,17 @@ use crate::state::{CAUSE_BYTES_MAX, NodeFaults, Problem, View, name_some, one_li
 pub(super) const NODE_DOWN: &str = "node-down";
 
 pub(super) fn problems(view: &View, node: &Node, now: Time) -> Vec<Problem> {
+    let (id, name) = (node.id.to_string(), &node.description.hostname);
+    if node.is_held() {
+        let cause = "the node needs an upgrade to the managers' version of Skep; until then its tasks \
+                     keep serving, while its backups, routes and certificates go stale";
+        let problem = Problem::new("node-unreachable", &id, name, cause, now);
+        return vec![problem.with_command("skep node ls")];
+    }
     // A manager still counts for the quorum.
     if node.seat.is_none() && is_retired(view, node) {
         return Vec::new();
     }
-    let (id, name) = (node.id.to_string(), &node.description.hostname);
     if node.status.state == NodeState::Down {
         let cause = "the node has stopped reporting to the managers";
         let problem = Problem::new(NODE_DOWN, &id, name, cause, node.status.since);

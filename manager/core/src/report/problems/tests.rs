@@ -106,7 +106,6 @@ fn a_slow_crash_loop_lasts_without_a_history_and_with_any_exit_code() {
 #[test]
 fn an_old_task_gets_time_to_resume() {
     let mut swarm = cluster("node n1\nsvc web\nrun\nwait 9000");
-    swarm.apply(vec![Change::Level(8)]);
     let view = swarm.view();
     let task = view.tasks().next().unwrap();
     let report = admit_resuming_report(&view, task.node.unwrap(), [task.id].into());
@@ -130,7 +129,6 @@ fn a_node_that_is_off_has_no_conditions() {
 fn a_scheduled_job_fails_until_a_run_completes() {
     use RunState::{Complete, Failed, Replaced, Running, Skipped};
     let mut swarm = cluster("node n1\nsvc web mode=global-job");
-    swarm.apply(vec![Change::Level(8)]);
     let id = swarm.view().service_named("web").unwrap().id.to_string();
     swarm.run("wait 4000");
     let cases: [(&[RunState], usize); 7] = [
@@ -194,7 +192,6 @@ fn the_error_of_a_volume_outside_any_stack_is_not_a_cause() {
 #[test]
 fn a_tenant_has_its_backup_problems_unless_it_is_suspended() {
     let mut swarm = cluster("node n1");
-    swarm.apply(vec![Change::Level(8)]);
     let (stack, error) = ("ann".to_owned(), "hunter2".to_owned());
     let backups = [BackupHealth { stack, error, ..BackupHealth::default() }];
     for (suspended, count) in [(false, 1), (true, 0)] {
@@ -212,7 +209,6 @@ fn a_closed_target_resolves_no_backup_problem() {
     let (mut swarm, mut hook) = (cluster("node n1"), webhook(WebhookType::Json));
     let damage = Problem::new("backup-failing", "data", "data", "", Time::ZERO);
     hook.delivery.announced.insert(damage.id.clone(), damage);
-    swarm.apply(vec![Change::Level(8)]);
     swarm.apply(vec![hook.admit_create(&swarm.view(), "ops").unwrap()]);
     for is_closed in [false, true] {
         let target = BackupHealth { is_closed, ..BackupHealth::default() };
@@ -223,7 +219,6 @@ fn a_closed_target_resolves_no_backup_problem() {
 #[test]
 fn a_backup_problem_does_not_pass_to_a_later_tenant_of_the_same_name() {
     let (mut swarm, mut hook) = (cluster("node n1"), webhook(WebhookType::Json));
-    swarm.apply(vec![Change::Level(8)]);
     let create =
         |view: View, id: &str| view.put_record("ann", "ann", &Tenant::new(id.into(), "ann"));
     swarm.apply(vec![create(swarm.view(), "1")]);
@@ -380,7 +375,6 @@ fn a_failing_webhook_backs_off_and_is_a_problem() {
 #[test]
 fn a_restore_pauses_webhooks_until_they_are_resumed() {
     let (mut swarm, hook) = (cluster("node n1"), webhook(WebhookType::Heartbeat));
-    swarm.apply(vec![Change::Level(8)]);
     assert!(hook.admit_create(&swarm.view(), "a/b").is_err());
     swarm.apply(vec![hook.admit_create(&swarm.view(), "alive").unwrap()]);
     assert!(hook.admit_create(&swarm.view(), "alive").is_err());

@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 
 use skep_api::Time;
-use skep_api::levels::VOLUME_MOVES_LEVEL;
 
 use super::volume_waits as waits;
 use crate::query::mounts::split_key;
@@ -83,10 +82,9 @@ fn missed(view: &View, volume: &Volume, copy: &EarlierCopy) -> Option<Problem> {
         .any(|key| split_key(key).is_some_and(|(of, _)| of.eq_ignore_ascii_case(user)));
     let can_copy = !is_shared && is_supported(view, node) && is_supported(view, volume.node);
     let to = if can_copy && view.is_sound(volume.node) { &new } else { &old };
-    let command = match view.level() >= VOLUME_MOVES_LEVEL {
-        _ if is_missing => "skep volume ls --all".to_owned(),
-        true => format!("skep volume move --replace --from {old} {name} {to}"),
-        false => format!("skep service update --constraint-add node.id=={node} {user}"),
+    let command = match is_missing {
+        true => "skep volume ls --all".to_owned(),
+        false => format!("skep volume move --replace --from {old} {name} {to}"),
     };
     let since = Time::from_nanos(volume.since_ns(&mounts.key()));
     let problem = Problem::new(kind, &copy_key(name, node), name, &cause, since);

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use skep_api::levels::WEBHOOKS_LEVEL;
 use skep_api::{Error, ErrorKind, KeyText, Result, Time, excerpt, format_duration};
 
 use crate::state::{
@@ -127,13 +126,6 @@ impl Webhook {
         }
         if self.has_tenants && self.kind == WebhookType::Heartbeat {
             return Err(Error::invalid("a heartbeat reports no problems").hint("omit --tenants"));
-        }
-        if view.level() < WEBHOOKS_LEVEL {
-            let level = view.level();
-            return Err(refused(format!(
-                "webhooks need feature level {WEBHOOKS_LEVEL}; this is {level}"
-            ))
-            .hint("upgrade every manager"));
         }
         if view.get::<Self>(name).is_some() {
             let message = format!("webhook {name} already exists");

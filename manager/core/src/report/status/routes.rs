@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Node, NodeState, OrderBy, RoutePorts, RouteSpec, Service, ServiceSpec, capability};
+use skep_api::{Node, NodeState, OrderBy, RoutePorts, RouteSpec, Service, ServiceSpec};
 
 use crate::query::live::retention;
 use crate::report::assign::routed_tasks;
@@ -36,7 +36,6 @@ pub struct RouteStatus<'a> {
 /// The routes in `visible`, the caller's part of `view`, sorted by host and path.
 pub fn route_statuses<'a>(view: &View, visible: &'a View) -> Vec<RouteStatus<'a>> {
     let of_nodes = node_errors(view, reported_error);
-    let outdated = [false, true].map(|is_closed| outdated_nodes(view, is_closed));
     // Nodes resolve a conflict in favour of the first service.
     let mut first = BTreeMap::new();
     let mut served = BTreeSet::new();
@@ -56,9 +55,6 @@ pub fn route_statuses<'a>(view: &View, visible: &'a View) -> Vec<RouteStatus<'a>
             }
             let declared = visible.declared_routes(service.id).get(index);
             let mut errors = of_nodes.clone();
-            if route.has_options() {
-                errors.extend_from_slice(&outdated[usize::from(route.needs_options())]);
-            }
             let needs_task = route.redirect_to.is_none() && route.maintenance.is_none();
             errors.extend(task_errors.iter().filter(|_| needs_task).cloned());
             let mut own = Vec::new();
@@ -131,28 +127,13 @@ pub fn route_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
         })
     });
     if routes.iter().any(RouteSpec::has_options) {
-        warnings.extend(outdated_nodes(view, routes.iter().any(RouteSpec::needs_options)));
         warnings.extend(bypass::warning(spec, &routes));
     }
     warnings.extend(traefik);
     warnings
 }
 
-/// The error for the nodes that serve routes but lack their options.
-fn outdated_nodes(view: &View, is_closed: bool) -> Vec<String> {
-    let effect =
-        if is_closed { "answers 503 on routes with newer keys" } else { "does not compress" };
-    node_errors(view, |node| {
-        let node = &node.description;
-        (node.has(capability::ROUTES) && !node.has(capability::ROUTE_OPTIONS))
-            .then(|| format!("this version of Skep {effect}; upgrade it"))
-    })
-}
-
 fn reported_error(node: &Node) -> Option<String> {
-    if !node.description.has(capability::ROUTES) {
-        return Some("this version of Skep has no routes; upgrade it".to_owned());
-    }
     let error = RoutePorts::error(&node.description)?;
     Some(error.chars().take(NODE_ERROR_CHARS_MAX).collect())
 }

@@ -40,16 +40,16 @@ pub struct BackupSettings {
     pub enabled_at: Time,
     /// Identifies the last request for a backup of everything; see [`Self::request`].
     pub requested: Time,
-    /// See [`Self::upload_period`]. Needs feature level 7.
+    /// See [`Self::upload_period`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upload_period_secs: Option<u64>,
-    /// See [`Self::budget_factor`]. Needs feature level 7.
+    /// See [`Self::budget_factor`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant_budget: Option<u32>,
-    /// The interval of the swarm that this one was restored from. Needs feature level 7.
+    /// The interval of the swarm that this one was restored from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) original_interval_secs: Option<u64>,
-    /// See [`Self::flush`]. Needs feature level 8.
+    /// See [`Self::flush`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) flushed: Option<Time>,
 }
@@ -142,7 +142,7 @@ pub struct Order {
     pub replaces_data: bool,
     /// The host names of offline nodes that are known to be switched off.
     pub abandon: BTreeSet<String>,
-    /// The images of the restored specs, from feature level 10.
+    /// The images of the restored specs.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub images: BTreeSet<String>,
 }

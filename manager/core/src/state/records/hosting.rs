@@ -84,7 +84,7 @@ impl Record for Starter {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Loan {
     pub upstreams: Vec<Upstream>,
-    /// The names of those that may have been withdrawn after a restored state. Needs feature level 11.
+    /// The names of those that may have been withdrawn after a restored state.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub suspended: Vec<String>,
 }

@@ -53,7 +53,7 @@ pub trait KnownRecord: Record + 'static {
 }
 
 macro_rules! record_kinds {
-    ($($table:ident: $type:ident => $reconcile:ident, $recompute:ident, $level:literal;)*) => {
+    ($($table:ident: $type:ident => $reconcile:ident, $recompute:ident;)*) => {
         /// The decoded records: one table for each known kind, by key. All have the same type, so that the map's
         /// code is compiled once.
         #[derive(Clone, Debug, Default, PartialEq)]
@@ -123,14 +123,6 @@ macro_rules! record_kinds {
             }
         }
 
-        /// The feature level that introduced a known kind.
-        pub(super) fn level(kind: &str) -> Option<u32> {
-            match kind {
-                $($type::KIND => Some($level),)*
-                _ => None,
-            }
-        }
-
         #[cfg(test)]
         pub(super) const KINDS: &[&str] = &[$($type::KIND),*];
     };
@@ -150,73 +142,73 @@ impl RecordTables {
 }
 
 record_kinds! {
-    // table: type => Reconcile, Recompute, feature level;
-    acknowledgements: Acknowledgement => Nothing, Nothing, 9;
-    acme_accounts: AcmeAccount => Nothing, Nothing, 4;
-    approvals: ReadmissionApproval => Nothing, Nothing, 4;
-    calendars: Calendar => Nothing, Nothing, 6;
-    backups: BackupSettings => Nothing, NodeParts, 6;
-    built_images: BuiltImage => Nothing, Nothing, 8;
-    certificates: RouteCertificate => Nothing, SwarmPart, 4;
-    dns_challenges: DnsChallenge => Nothing, Nothing, 6;
-    expired: Expired => Nothing, Nothing, 6;
-    failing_crons: FailingCron => Nothing, Nothing, 8;
-    invitations: Invitation => Nothing, Nothing, 6;
-    joins: Join => Nothing, Nothing, 7;
-    join_tokens: NamedToken => Nothing, Nothing, 7;
-    loans: Loan => Nothing, NodeParts, 9;
-    loan_uses: LoanUse => Nothing, Nothing, 9;
-    local_cas: LocalCa => Nothing, Nothing, 4;
-    node_faults: NodeFaults => Nothing, Nothing, 9;
-    node_runs: NodeRuns => Nothing, Nothing, 9;
-    node_volumes: NodeVolumes => Nothing, Volumes, 6;
-    lost_nodes: LostNode => Nothing, Nothing, 6;
-    old_volumes: OldVolume => Nothing, Everything, 9;
-    orderly_stops: OrderlyStop => Nothing, Nothing, 10;
-    orphans: Orphans => Nothing, Nothing, 9;
-    pruned_services: PrunedService => Nothing, Nothing, 4;
-    pins: Pin => Nothing, Everything, 8;
-    rebuilds: Rebuild => Nothing, NodeParts, 6;
-    renewals: Renewal => Nothing, Nothing, 4;
-    replaced_contents: ReplacedContent => Nothing, Nothing, 7;
-    resubmissions: Resubmission => Nothing, Nothing, 7;
-    resuming: Resuming => Nothing, Nothing, 8;
-    retained_connectivity: RetainedConnectivity => Nothing, Routes, 7;
-    retained_routes: RetainedRoutes => Nothing, Routes, 7;
-    retired_certificates: Retired => Nothing, Nothing, 4;
-    revisions: StackRevision => Nothing, Nothing, 8;
-    revision_specs: RevisionSpec => Nothing, Nothing, 8;
-    rollback_workloads: RollbackWorkload => Nothing, Nothing, 6;
-    rollouts: Rollout => Nothing, Nothing, 6;
-    rotations: Rotation => Nothing, Everything, 7;
-    schedules: ScheduleStatus => KeyedService, Nothing, 4;
-    scoped_images: ScopedImage => Nothing, NodeParts, 7;
-    scoped_volumes: ScopedVolumes => Nothing, NodeParts, 7;
-    settings: SwarmSettings => TenantRoutes, Everything, 4;
-    shared_images: SharedImages => Nothing, Everything, 6;
-    stack_expiries: StackExpiry => Nothing, Nothing, 6;
-    stack_restores: StackRestore => Nothing, Everything, 9;
-    standbys: Standby => Nothing, Standbys, 6;
-    starters: Starter => Nothing, Nothing, 6;
-    store_copies: StoreCopy => Nothing, Nothing, 6;
-    store_disks: StoreDisk => Nothing, Nothing, 6;
-    store_surveys: StoreSurvey => Nothing, NodeParts, 6;
-    store_groups: StoreGroup => Nothing, NodeParts, 6;
-    stores_awaiting: AwaitingReplication => Nothing, Nothing, 6;
-    stores: StoreRecord => Nothing, NodeParts, 4;
-    tenant_defaults: TenantDefaults => Nothing, Nothing, 4;
-    tenant_templates: TenantTemplate => Nothing, Nothing, 6;
-    tenants: Tenant => TenantServices, Everything, 4;
-    tombstones: Tombstones => Nothing, SwarmPart, 4;
-    triggers: ServiceTriggers => Nothing, Triggers, 6;
-    trigger_statuses: TriggerStatus => Nothing, Triggers, 6;
-    undone_deploys: UndoneDeploy => Nothing, Nothing, 8;
-    update_overrides: UpdateOverride => Nothing, NodeParts, 9;
-    update_readiness: Readiness => Nothing, Nothing, 9;
-    visitors: Visitor => Nothing, Nothing, 8;
-    volumes: Volume => Nothing, Volumes, 10;
-    volume_homes: VolumeHome => Nothing, Volumes, 6;
-    volume_moves: VolumeMove => Nothing, Everything, 9;
-    volume_warnings: VolumeWarning => Nothing, Nothing, 6;
-    webhooks: Webhook => Nothing, Nothing, 8;
+    // table: type => Reconcile, Recompute;
+    acknowledgements: Acknowledgement => Nothing, Nothing;
+    acme_accounts: AcmeAccount => Nothing, Nothing;
+    approvals: ReadmissionApproval => Nothing, Nothing;
+    calendars: Calendar => Nothing, Nothing;
+    backups: BackupSettings => Nothing, NodeParts;
+    built_images: BuiltImage => Nothing, Nothing;
+    certificates: RouteCertificate => Nothing, SwarmPart;
+    dns_challenges: DnsChallenge => Nothing, Nothing;
+    expired: Expired => Nothing, Nothing;
+    failing_crons: FailingCron => Nothing, Nothing;
+    invitations: Invitation => Nothing, Nothing;
+    joins: Join => Nothing, Nothing;
+    join_tokens: NamedToken => Nothing, Nothing;
+    loans: Loan => Nothing, NodeParts;
+    loan_uses: LoanUse => Nothing, Nothing;
+    local_cas: LocalCa => Nothing, Nothing;
+    node_faults: NodeFaults => Nothing, Nothing;
+    node_runs: NodeRuns => Nothing, Nothing;
+    node_volumes: NodeVolumes => Nothing, Volumes;
+    lost_nodes: LostNode => Nothing, Nothing;
+    old_volumes: OldVolume => Nothing, Everything;
+    orderly_stops: OrderlyStop => Nothing, Nothing;
+    orphans: Orphans => Nothing, Nothing;
+    pruned_services: PrunedService => Nothing, Nothing;
+    pins: Pin => Nothing, Everything;
+    rebuilds: Rebuild => Nothing, NodeParts;
+    renewals: Renewal => Nothing, Nothing;
+    replaced_contents: ReplacedContent => Nothing, Nothing;
+    resubmissions: Resubmission => Nothing, Nothing;
+    resuming: Resuming => Nothing, Nothing;
+    retained_connectivity: RetainedConnectivity => Nothing, Routes;
+    retained_routes: RetainedRoutes => Nothing, Routes;
+    retired_certificates: Retired => Nothing, Nothing;
+    revisions: StackRevision => Nothing, Nothing;
+    revision_specs: RevisionSpec => Nothing, Nothing;
+    rollback_workloads: RollbackWorkload => Nothing, Nothing;
+    rollouts: Rollout => Nothing, Nothing;
+    rotations: Rotation => Nothing, Everything;
+    schedules: ScheduleStatus => KeyedService, Nothing;
+    scoped_images: ScopedImage => Nothing, NodeParts;
+    scoped_volumes: ScopedVolumes => Nothing, NodeParts;
+    settings: SwarmSettings => TenantRoutes, Everything;
+    shared_images: SharedImages => Nothing, Everything;
+    stack_expiries: StackExpiry => Nothing, Nothing;
+    stack_restores: StackRestore => Nothing, Everything;
+    standbys: Standby => Nothing, Standbys;
+    starters: Starter => Nothing, Nothing;
+    store_copies: StoreCopy => Nothing, Nothing;
+    store_disks: StoreDisk => Nothing, Nothing;
+    store_surveys: StoreSurvey => Nothing, NodeParts;
+    store_groups: StoreGroup => Nothing, NodeParts;
+    stores_awaiting: AwaitingReplication => Nothing, Nothing;
+    stores: StoreRecord => Nothing, NodeParts;
+    tenant_defaults: TenantDefaults => Nothing, Nothing;
+    tenant_templates: TenantTemplate => Nothing, Nothing;
+    tenants: Tenant => TenantServices, Everything;
+    tombstones: Tombstones => Nothing, SwarmPart;
+    triggers: ServiceTriggers => Nothing, Triggers;
+    trigger_statuses: TriggerStatus => Nothing, Triggers;
+    undone_deploys: UndoneDeploy => Nothing, Nothing;
+    update_overrides: UpdateOverride => Nothing, NodeParts;
+    update_readiness: Readiness => Nothing, Nothing;
+    visitors: Visitor => Nothing, Nothing;
+    volumes: Volume => Nothing, Volumes;
+    volume_homes: VolumeHome => Nothing, Volumes;
+    volume_moves: VolumeMove => Nothing, Everything;
+    volume_warnings: VolumeWarning => Nothing, Nothing;
+    webhooks: Webhook => Nothing, Nothing;
 }

@@ -37,7 +37,6 @@ mod volumes;
 use std::sync::{Arc, LazyLock};
 
 use sha2::{Digest, Sha256};
-use skep_api::levels::RECORDS_LEVEL;
 use skep_api::{
     Config, ConfigSpec, Id, Meta, Record, Service, SpecVersion, StoreGroup, SwarmSettings, excerpt,
 };
@@ -65,11 +64,6 @@ pub use self::volumes::*;
 use super::{Tables, View};
 use crate::state::replacement::rotated;
 use crate::state::{Change, Key, Object};
-
-/// The feature level that introduced the kind of `record`.
-pub(crate) fn record_level(record: &Config) -> u32 {
-    kind_and_key(record).and_then(|(kind, _)| kinds::level(kind)).unwrap_or(RECORDS_LEVEL)
-}
 
 /// A record of a known kind cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -179,11 +173,6 @@ impl View {
             Some(stored) => Change::Update(object(stored.meta.clone())),
             None => Change::Create(object(Meta::default())),
         }
-    }
-
-    /// Whether the swarm's feature level allows records of a kind.
-    pub(crate) fn can_store_kind<T: Record>(&self) -> bool {
-        kinds::level(T::KIND).is_some_and(|level| level <= self.level())
     }
 
     /// The change that removes the record under `key`, if there is one.

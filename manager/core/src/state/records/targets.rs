@@ -17,7 +17,7 @@ pub(crate) struct Pin {
     pub(crate) version: u64,
     /// What the image of that version is.
     pub(crate) workload: Option<KeptWorkload>,
-    /// The store gives `version` this spec if it has none, and keeps it. Needs feature level 9.
+    /// The store gives `version` this spec if it has none, and keeps it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) spec: Option<PinnedSpec>,
 }

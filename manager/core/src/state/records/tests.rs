@@ -1,5 +1,4 @@
 use serde::{Deserialize, Serialize};
-use skep_api::levels::RECORDS_LEVEL;
 use skep_api::{ScheduleStatus, Tenant};
 
 use super::*;
@@ -26,7 +25,6 @@ fn records_are_stored_apart_from_configs_and_belong_to_their_stack() {
         let view = swarm.view();
         let changes = [("a", "shop"), ("A", "blog"), (SwarmSettings::KEY, "")]
             .map(|(key, stack)| view.put_record(key, stack, &value));
-        assert_eq!(changes[0].level(), RECORDS_LEVEL);
         swarm.apply(changes.into());
     }
     let view = Store::restore(swarm.view().snapshot()).unwrap().view();

@@ -28,7 +28,7 @@ pub(crate) struct Rollout {
     /// What the previous version already got wrong, and so does not fail the new one.
     #[serde(default, skip_serializing_if = "Tolerated::is_empty")]
     pub(crate) tolerated: Tolerated,
-    /// Empty below feature level 7.
+    /// Empty in a record from below feature level 7.
     #[serde(default, skip_serializing_if = "RequestFindings::is_empty")]
     pub(crate) requests: RequestFindings,
 }

@@ -335,10 +335,10 @@ pub struct VolumeMove {
     /// The destinations that the leader does not try again before `retry_at`.
     pub(crate) failed_on: BTreeSet<Id<Node>>,
     pub(crate) retry_at: Option<Time>,
-    /// Whether its tasks still run, until the nodes have confirmed the plan. Needs feature level 10.
+    /// Whether its tasks still run, until the nodes have confirmed the plan.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) awaits_check: bool,
-    /// Whether the slots return only if they have written nothing. Needs feature level 10.
+    /// Whether the slots return only if they have written nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_return: bool,
     /// Whether it has no destination only because other moves go first.

@@ -1,7 +1,7 @@
 //! Combines the routes of a service's live versions into the one list that nodes serve.
 //!
 //! Any task may get any request, so a request needs the protection that each version demands for it.
-//! The result consists of ordinary routes, which released nodes also enforce.
+//! The result consists of ordinary routes.
 //!
 //! | the version's own route for the request | it demands |
 //! |---|---|
@@ -198,6 +198,5 @@ pub(crate) fn conflict(route: &RouteSpec, other: &RouteSpec) -> bool {
 
 /// The ports on which nodes serve routes, each with the daemon's flag.
 pub(crate) fn route_ports(view: &View) -> BTreeSet<(u16, &'static str)> {
-    let nodes = view.nodes().filter(|node| node.description.has(skep_api::capability::ROUTES));
-    nodes.flat_map(|node| RoutePorts::of(&node.description).enabled()).collect()
+    view.nodes().flat_map(|node| RoutePorts::of(&node.description).enabled()).collect()
 }

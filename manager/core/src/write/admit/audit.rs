@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::levels::OWNERS_LEVEL;
 use skep_api::{Author, Deed, IdGen, Meta, Record};
 
 use crate::state::{
@@ -24,7 +23,7 @@ const TRIMMED_MAX: usize = 8;
 const NAMED_MAX: usize = 64;
 
 /// Adds an audit entry that describes `changes` to them, and removes the oldest entry of a full
-/// log. A swarm below feature level 2 has no log.
+/// log.
 pub fn note_deed(view: &View, by: Author, ids: &mut IdGen, changes: &mut Vec<Change>) {
     note_scoped_deed(view, None, by, ids, changes);
 }
@@ -40,7 +39,7 @@ pub fn note_scoped_deed(
 ) {
     let mut descriptions: Vec<_> =
         changes.iter().filter_map(|change| describe(view, change)).collect();
-    if view.level() < OWNERS_LEVEL || descriptions.is_empty() {
+    if descriptions.is_empty() {
         return;
     }
     if descriptions.len() > NAMED_MAX {
@@ -60,7 +59,7 @@ pub fn note_action(
     ids: &mut IdGen,
     action: String,
 ) -> Vec<Change> {
-    if view.level() < OWNERS_LEVEL { Vec::new() } else { entry(view, stack, by, ids, vec![action]) }
+    entry(view, stack, by, ids, vec![action])
 }
 
 fn entry(
@@ -141,7 +140,6 @@ mod tests {
     #[test]
     fn the_log_names_what_was_changed_and_forgets_the_oldest() {
         let mut swarm = cluster("node n1\nsecret key\nsvc web");
-        swarm.apply(vec![Change::Level(2)]);
         let view = swarm.view();
         let secret = Key::Secret(view.secret_named("key").expect("there").id);
         let web = view.service_named("web").expect("there").clone();

@@ -9,7 +9,6 @@
 //! That is an ordinary mount in the spec, so quotas, moves and backups need no other rule. The scheduler
 //! keeps the replicas that share it [on one node](stays_on_one_node).
 
-use skep_api::levels::{BUCKETS_LEVEL, VOLUMES_LEVEL};
 use skep_api::{
     BLOBS_DIRECTORY, BLOBS_PACKAGE, BlobBucket, CollectMap, Error, Mode, Mount, MountKind, Result,
     STACK_LABEL, ServiceSpec,
@@ -19,10 +18,9 @@ use crate::query::constraint::all_hold;
 use crate::state::{View, path};
 use crate::write::volumes::volume_warnings;
 
-pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
+pub(super) fn check(spec: &ServiceSpec) -> Result<()> {
     let label = BlobBucket::LABEL;
     let Some(text) = spec.labels.get(label) else { return Ok(()) };
-    crate::query::capabilities::check_level(view, &format!("label {label}"), BUCKETS_LEVEL)?;
     let path = BlobBucket::parse(text)?.credentials_path;
     if crate::write::stores::has_secret_at(spec, &path) {
         return Ok(());
@@ -51,10 +49,8 @@ pub fn place_blobs(
     let is_unchanged = earlier.is_none() && before.is_some_and(|old| old.task == spec.task);
     if place(spec).is_none() && !is_unchanged {
         spec.task.component.mounts.push(default);
-        if view.level() >= VOLUMES_LEVEL {
-            // On another node, the task would report that its blobs do not exist.
-            spec.labels.entry("skep.volume_affinity".into()).or_insert_with(|| "required".into());
-        }
+        // On another node, the task would report that its blobs do not exist.
+        spec.labels.entry("skep.volume_affinity".into()).or_insert_with(|| "required".into());
         warnings.extend(volume_warnings(view, spec));
     }
     let name = &spec.name;
@@ -192,7 +188,6 @@ mod tests {
     #[test]
     fn blobs_get_a_place_and_each_way_to_miss_them_gets_a_warning() {
         let mut swarm = cluster("node n1\nnode n2");
-        swarm.apply(vec![crate::Change::Level(BUCKETS_LEVEL)]);
         let (view, volume) = (swarm.view(), Some("volume web-blobs"));
         for (before, form, import, expected, warning) in [
             (None, "plain", Some(IMPORT), volume, None),

@@ -13,19 +13,17 @@
 #[cfg(test)]
 mod tests;
 
-use skep_api::levels::INVOKE_LEVEL;
 use skep_api::{
-    Availability, EndpointSpec, Error, Healthcheck, Id, IdGen, Mode, MountKind, Node, NodeRole,
-    NodeState, OrderBy, RestartCondition, Result, Service, ServiceOptions, ServiceSpec, Slot,
-    StoreScope, Task, TaskState, Workload, WorkloadKind, capability,
+    Availability, EndpointSpec, Error, Healthcheck, Id, IdGen, Mode, MountKind, Node, NodeState,
+    OrderBy, RestartCondition, Result, Service, ServiceOptions, ServiceSpec, Slot, StoreScope,
+    Task, TaskState, Workload, WorkloadKind, capability,
 };
 
 use super::{name, service};
 use crate::query::constraint::all_hold;
 use crate::query::mounts::{Mounts, has_volumes};
-use crate::query::nodes::is_ready;
 use crate::query::rollout;
-use crate::query::tenancy::allowed::policy_allows;
+use crate::query::tenancy::allowed::allows_node;
 use crate::state::labels::{INVOKE_LABEL, RunOf};
 use crate::state::{Change, Connectivity, Object, ServiceTriggers, View, refused};
 use crate::{is_up_to_date, target};
@@ -91,14 +89,10 @@ pub fn admit_command(
     if request.args.is_empty() && request.invoke.is_none() {
         return Err(Error::invalid("the command is empty").hint("name it after the service"));
     }
-    let feature = if request.invoke.is_some() { Feature::INVOKE } else { Feature::RUN };
-    // Another manager that became the leader would leave the job in place.
-    let mut managers = swarm.nodes().filter(|node| node.role == NodeRole::Manager);
-    managers.try_for_each(|node| feature.expect_on(node))?;
     let volumes = crate::write::volumes::claims::mounted(swarm, origin);
     volumes.iter().try_for_each(|(name, _)| swarm.check_volume_at_rest(name))?;
     let wanted = request.node.as_deref().map(|name| view.find_node(name)).transpose()?;
-    let place = Places::new(swarm, origin, feature).choose(wanted)?;
+    let place = Places::new(swarm, origin).choose(wanted)?;
     let earlier = place.node.and_then(|node| earlier_version(swarm, origin, node));
     let lag = earlier.as_ref().zip(place.node).map(|(earlier, node)| {
         let (host, image) = (&node.description.hostname, &earlier.spec.task.component.image);
@@ -108,7 +102,7 @@ pub fn admit_command(
     });
     let origin = earlier.as_ref().unwrap_or(origin);
     if let Some(call) = &request.invoke {
-        check_call(swarm, origin, call)?;
+        check_call(origin, call)?;
     }
     let workload = workload(swarm, origin)?;
     let mut spec = job_spec(&origin.spec, request, id);
@@ -142,8 +136,7 @@ pub fn admit_library(spec: &ServiceSpec) -> Result<()> {
 }
 
 /// Only the node knows the function's type, so it checks the call's text.
-fn check_call(view: &View, service: &Service, call: &str) -> Result<()> {
-    crate::query::capabilities::check_level(view, "--invoke", INVOKE_LEVEL)?;
+fn check_call(service: &Service, call: &str) -> Result<()> {
     if call.len() > CALL_BYTES_MAX {
         let size = call.len();
         return Err(Error::invalid(format!(
@@ -264,11 +257,10 @@ struct Places<'a> {
     /// Running tasks first, by slot; then the others that have started, the newest first.
     tasks: Vec<(&'a Task, &'a Node)>,
     has_local_data: bool,
-    feature: Feature,
 }
 
 impl<'a> Places<'a> {
-    fn new(view: &'a View, service: &'a Service, feature: Feature) -> Self {
+    fn new(view: &'a View, service: &'a Service) -> Self {
         let started = view.tasks_of(service.id).filter(|task| {
             task.status.started_at.is_some() || task.status.state == TaskState::Complete
         });
@@ -281,7 +273,7 @@ impl<'a> Places<'a> {
         let has_local_data = has_volumes(&service.spec)
             || settings.mounts.iter().any(|(it, _)| matches!(it.kind, MountKind::Bind { .. }))
             || settings.stores.values().any(|store| store.scope == Some(StoreScope::Node));
-        Self { view, service, tasks, has_local_data, feature }
+        Self { view, service, tasks, has_local_data }
     }
 
     fn choose(&self, wanted: Option<&'a Node>) -> Result<Place<'a>> {
@@ -290,10 +282,7 @@ impl<'a> Places<'a> {
             None if self.has_local_data => self.data_node()?,
             None => self.warm_node(),
         };
-        match node {
-            Some(node) => self.check(node)?,
-            None => self.check_any()?,
-        }
+        node.map_or(Ok(()), |node| self.check(node))?;
         let here = self.tasks.iter().find(|(_, at)| node.is_some_and(|node| node.id == at.id));
         let slot = here.map_or_else(|| self.first_slot(node), |(task, _)| task.slot);
         let is_elsewhere = |(task, _): &(&Task, &Node)| runs(task) && task.slot != slot;
@@ -351,7 +340,7 @@ impl<'a> Places<'a> {
         let tenant = self.view.tenant_of_service(self.service.id);
         let earlier = earlier_version(self.view, self.service, node);
         all_hold(&earlier.as_ref().unwrap_or(self.service).spec, node)
-            && tenant.is_none_or(|tenant| policy_allows(tenant, node))
+            && tenant.is_none_or(|tenant| allows_node(tenant, node))
     }
 
     fn check(&self, node: &Node) -> Result<()> {
@@ -363,44 +352,13 @@ impl<'a> Places<'a> {
         } else if !self.suits(node) {
             ("the service may not be placed there", "change the constraints")
         } else {
-            return self.feature.expect_on(node);
+            return Ok(());
         };
         Err(refused(format!("a command of {name} cannot run on node {host}: {fault}"))
             .hint(format!("{fix}, or choose another with `--node`")))
-    }
-
-    /// Refuses a command that would wait only because its nodes are outdated.
-    fn check_any(&self) -> Result<()> {
-        let mut nodes = self.view.nodes().filter(|node| is_ready(node) && self.suits(node));
-        match nodes.clone().any(|node| self.feature.expect_on(node).is_ok()) {
-            true => Ok(()),
-            false => nodes.try_for_each(|node| self.feature.expect_on(node)),
-        }
     }
 }
 
 fn runs(task: &Task) -> bool {
     task.is_wanted() && task.status.state == TaskState::Running
-}
-
-/// The capability that a form of the command needs.
-#[derive(Clone, Copy)]
-struct Feature {
-    capability: &'static str,
-    command: &'static str,
-}
-
-impl Feature {
-    const RUN: Self = Self { capability: capability::COMMANDS, command: "skep service run" };
-    const INVOKE: Self =
-        Self { capability: capability::INVOKE, command: "skep service run --invoke" };
-
-    fn expect_on(self, node: &Node) -> Result<()> {
-        if node.description.has(self.capability) {
-            return Ok(());
-        }
-        let (host, command) = (&node.description.hostname, self.command);
-        Err(refused(format!("node {host} runs a release of Skep that lacks `{command}`"))
-            .hint("upgrade that node; `skep node ls` shows the versions"))
-    }
 }

@@ -17,7 +17,7 @@ pub fn admit_create_config(
 ) -> Result<Admitted<Config>> {
     name::check_file(&spec.name)?;
     name::check_labels(&spec.labels)?;
-    templating::check_new(view, &spec.labels, &spec.name, templating::Content::Config(&spec.data))?;
+    templating::check_new(&spec.labels, &spec.name, templating::Content::Config(&spec.data))?;
     if !(1..CONFIG_BYTES_END).contains(&spec.data.len()) {
         return Err(Error::invalid(
             "config data must be larger than 0 and less than 1024000 bytes",

@@ -1,9 +1,7 @@
 //! Checks the option `connections` against the swarm and the service's files.
 
-use skep_api::levels::CONNECTIONS_LEVEL;
 use skep_api::{ConnectionSettings, Error, FileSource, Result, ServiceSpec, excerpt};
 
-use crate::query::capabilities::check_level;
 use crate::state::View;
 use crate::state::path::{self, SECRETS_DIR};
 
@@ -12,7 +10,6 @@ const PEM_START: &[u8] = b"-----BEGIN CERTIFICATE-----";
 pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     let label = ConnectionSettings::LABEL;
     let Some(text) = spec.labels.get(label) else { return Ok(()) };
-    check_level(view, &format!("label {label}"), CONNECTIONS_LEVEL)?;
     let component = &spec.task.component;
     for settings in ConnectionSettings::parse_all(text)? {
         let Some(ca) = settings.ca.as_deref().map(excerpt) else { continue };
@@ -49,31 +46,14 @@ fn lacks_certificate(view: &View, file: FileSource) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Change;
     use crate::tests::cluster;
 
     #[test]
-    fn the_option_needs_upgraded_managers_and_its_file() {
+    fn the_option_needs_its_file() {
         let mut spec = ServiceSpec::default();
         spec.labels.insert(ConnectionSettings::LABEL.into(), r#"{"db:1":{"ca":"ca"}}"#.into());
         let refusal = |view: View| check(&view, &spec).unwrap_err().message;
-        assert!(refusal(crate::Store::new().view()).contains("feature level 7"));
-        let mut swarm = cluster("node n1");
-        swarm.apply(vec![Change::Level(CONNECTIONS_LEVEL)]);
+        let swarm = cluster("node n1");
         assert!(refusal(swarm.view()).contains("no secret or config"));
-    }
-
-    #[test]
-    fn a_released_worker_gets_no_task_with_the_option() {
-        for (level, is_placed) in [(6, false), (7, true)] {
-            let mut swarm = cluster("node n1");
-            let mut node = swarm.view().find_node("n1").unwrap().clone();
-            node.description.level = level;
-            node.description.advertise(&["wasip2"], &["http", "command"], &[]);
-            let update = Change::Update(crate::state::Object::Node(node));
-            swarm.apply(vec![Change::Level(CONNECTIONS_LEVEL), update]);
-            swarm.run("svc web label=skep.connections:{\"db:1\":{\"pool_size\":1}}\nrun");
-            assert_eq!(swarm.find("web.1").node.is_some(), is_placed, "{level}");
-        }
     }
 }

@@ -12,12 +12,10 @@
 #[cfg(test)]
 mod tests;
 
-use skep_api::levels::DOCKER_API_LEVEL;
 use skep_api::{
     AccessSpec, Caller, DockerApi, Error, ErrorKind, Id, Result, Role, Service, ServiceSpec, Task,
 };
 
-use crate::query::capabilities::check_level;
 use crate::query::live::live_versions;
 use crate::query::tenancy::allowed::{limited_writer, written_stack};
 use crate::state::{Change, Object, View};
@@ -47,9 +45,6 @@ pub fn admit_docker_api(view: &View, role: Role, changes: &[Change]) -> Result<(
 /// Refuses a mount of the socket without the option.
 pub(crate) fn check_spec(view: &View, spec: &ServiceSpec) -> Result<()> {
     let (name, socket, label) = (&spec.name, DockerApi::SOCKET, DockerApi::LABEL);
-    if spec.labels.contains_key(label) {
-        check_level(view, &format!("label {label}"), DOCKER_API_LEVEL)?;
-    }
     // Earlier releases stored such a spec, and only its tasks failed.
     let is_stored = view.service_named(name).is_some_and(|it| lacks_option(&it.spec));
     if lacks_option(spec) && !is_stored {

@@ -344,14 +344,6 @@ mod tests {
     }
 
     #[test]
-    fn the_option_waits_until_every_manager_knows_it() {
-        let mut spec = ServiceSpec::default();
-        spec.labels.insert(FileExposure::LABEL.into(), "site".into());
-        let error = crate::write::admit::automation::check(&crate::Store::new().view(), &spec);
-        assert!(error.expect_err("an old swarm").message.contains("needs feature level 5"));
-    }
-
-    #[test]
     fn the_option_names_only_existing_components_and_files() {
         for (option, reason) in [
             ("api, sight", "`sight` is not a component of the app"),

@@ -1,10 +1,8 @@
 //! The admission of a service that is bound to an external server.
 
-use skep_api::levels::EXTERNAL_LEVEL;
 use skep_api::{Error, ExternalServer, HOST_GATEWAY_NAME, Result, ServiceSpec};
 
 use crate::ImageDefaults;
-use crate::query::capabilities::check_level;
 use crate::state::View;
 
 /// Prepares a user's spec for admission, if it has the option `external`. Returns the notices.
@@ -27,7 +25,7 @@ pub fn bind_external(view: &View, spec: &mut ServiceSpec) -> Vec<String> {
 }
 
 /// A service has the placeholder for an image exactly if it is bound.
-pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
+pub(super) fn check(spec: &ServiceSpec) -> Result<()> {
     let (name, label) = (&spec.name, ExternalServer::LABEL);
     let has_image = !spec.task.component.image.starts_with(ExternalServer::IMAGE_PREFIX);
     match (ExternalServer::is_bound(spec), has_image) {
@@ -42,7 +40,7 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
             Err(Error::invalid(format!("label {label}: the job {name} would never complete"))
                 .hint("use the mode `replicated` or `global`"))
         }
-        (true, false) => check_level(view, &format!("label {label}"), EXTERNAL_LEVEL),
+        (true, false) => Ok(()),
     }
 }
 

@@ -28,8 +28,7 @@ pub fn admit_cron_outcomes(
         return view.remove_record::<FailingCron>(&key);
     }
     let stack = &view.service(service)?.meta.stack;
-    let change = (stored != Some(&record)).then(|| view.put_record(&key, stack, &record));
-    change.filter(|change| view.can_store(change))
+    (stored != Some(&record)).then(|| view.put_record(&key, stack, &record))
 }
 
 /// Removes the records whose service or triggers are gone.

@@ -10,11 +10,9 @@
 //! They are stored beside the user's settings, in a task label that the API does not show. So they
 //! return with a rollback, and the next image's defaults replace them.
 
-use skep_api::levels::{CHILDREN_LEVEL, IMAGE_DEFAULTS_LEVEL};
-use skep_api::{ComponentSpec, Probe, Result, ServiceSpec, WorkloadKind, excerpt};
+use skep_api::{ComponentSpec, Result, ServiceSpec, WorkloadKind, excerpt};
 
 use super::{limits, reference, spec};
-use crate::state::View;
 use crate::state::image_defaults::ImageDefaults;
 
 impl ImageDefaults {
@@ -28,17 +26,14 @@ impl ImageDefaults {
     }
 
     /// Stores in `spec` the defaults that can apply to it. Returns why the others cannot.
-    pub fn store(self, view: &View, kind: WorkloadKind, spec: &mut ServiceSpec) -> Vec<String> {
+    pub fn store(self, spec: &mut ServiceSpec) -> Vec<String> {
         let (mut usable, mut reasons) = (Self::default(), Vec::new());
         let mut add = |what: String, change: &dyn Fn(&mut Self)| {
             let mut next = usable.clone();
             change(&mut next);
-            match next.check(view, kind, spec) {
+            match next.check(spec) {
                 _ if next == usable => {}
-                Ok(()) if view.level() >= IMAGE_DEFAULTS_LEVEL => usable = next,
-                Ok(()) => reasons.push(format!(
-                    "{what} needs feature level {IMAGE_DEFAULTS_LEVEL}; upgrade all managers and deploy again"
-                )),
+                Ok(()) => usable = next,
                 Err(error) => reasons.push(format!("{what} does not apply: {}", error.message)),
             }
         };
@@ -60,18 +55,13 @@ impl ImageDefaults {
     }
 
     /// Makes the checks that the service would have to pass if it stated these settings.
-    fn check(&self, view: &View, kind: WorkloadKind, spec: &ServiceSpec) -> Result<()> {
+    fn check(&self, spec: &ServiceSpec) -> Result<()> {
         let mut spec = spec.clone();
         self.put(&mut spec.task.component);
         spec.task.component = Self::applied(&spec.task.component).into_owned();
         limits::check_spec(&spec)?;
         spec::check_component(&spec.task.component)?;
-        reference::check_targets(&spec.task.component)?;
-        if view.level() >= CHILDREN_LEVEL {
-            return Ok(());
-        }
-        let test = spec.task.component.healthcheck.unwrap_or_default().test;
-        Probe::parse(&test)?.map_or(Ok(()), |probe| probe.for_kind(kind).map(drop))
+        reference::check_targets(&spec.task.component)
     }
 }
 
@@ -84,7 +74,7 @@ mod tests {
     use super::*;
     use crate::state::image_defaults::ImageDefaults;
     use crate::tests::{cluster, service_spec};
-    use crate::{Change, admit_create_service, grant};
+    use crate::{admit_create_service, grant};
 
     const CURL: &str = "CMD curl -f http://localhost/up";
 
@@ -94,12 +84,11 @@ mod tests {
     }
 
     /// The grant of a service with the volume `/data` and a secret, and the warnings of its deploy.
-    fn deploy(level: u32, image: ImageDefaults, own: Option<Healthcheck>) -> (Grant, Vec<String>) {
+    fn deploy(image: ImageDefaults, own: Option<Healthcheck>) -> (Grant, Vec<String>) {
         let mut swarm = cluster("node n1\nsecret key");
-        swarm.apply(vec![Change::Level(level)]);
         let mut spec = service_spec("web", &["volume=data", "secret=key"]);
         spec.task.component.healthcheck = own;
-        let warnings = image.store(&swarm.view(), WorkloadKind::Http, &mut spec);
+        let warnings = image.store(&mut spec);
         let created = admit_create_service(&swarm.view(), spec, &mut swarm.ids).unwrap();
         swarm.write(created.changes);
         swarm.run("run");
@@ -108,47 +97,19 @@ mod tests {
 
     #[test]
     fn the_image_supplies_what_the_health_check_leaves_out() {
-        for (level, image, own, expected, warnings) in [
-            (7, CURL, None, Some(check(CURL, 7)), 0),
-            (7, CURL, Some(check("", 1)), Some(check(CURL, 1)), 0),
-            (7, CURL, Some(check("TCP 80", 0)), Some(check("TCP 80", 7)), 0),
-            (7, CURL, Some(check("NONE", 0)), None, 0),
-            (7, "NONE", Some(check("", 1)), None, 0),
-            (7, "", None, None, 0),
-            (7, "CMD pgrep web", None, None, 1),
-            (7, "CMD pgrep web", Some(check("TCP 80", 0)), Some(check("TCP 80", 7)), 0),
-            (6, CURL, None, None, 1),
+        for (image, own, expected, warnings) in [
+            (CURL, None, Some(check(CURL, 7)), 0),
+            (CURL, Some(check("", 1)), Some(check(CURL, 1)), 0),
+            (CURL, Some(check("TCP 80", 0)), Some(check("TCP 80", 7)), 0),
+            (CURL, Some(check("NONE", 0)), None, 0),
+            ("NONE", Some(check("", 1)), None, 0),
+            ("", None, None, 0),
+            ("CMD pgrep web", Some(check("TCP 80", 0)), Some(check("TCP 80", 7)), 0),
         ] {
             let defaults = ImageDefaults { healthcheck: check(image, 7), ..Default::default() };
-            let (grant, said) = deploy(level, defaults, own);
+            let (grant, said) = deploy(defaults, own);
             assert_eq!(grant.health, expected.and_then(|it| it.resolve().unwrap()), "{image}");
             assert_eq!(said.len(), warnings, "{image}: {said:?}");
-        }
-    }
-
-    #[test]
-    fn only_an_entry_script_needs_a_node_with_children() {
-        let check = Healthcheck { test: vec!["CMD-SHELL".into(), "./up".into()], ..check("", 0) };
-        for defaults in [
-            ImageDefaults { healthcheck: check, ..Default::default() },
-            ImageDefaults { has_entry_script: true, ..Default::default() },
-        ] {
-            let (mut swarm, mut spec) = (cluster("node n1"), service_spec("web", &[]));
-            let (early, is_entry) = (swarm.view(), defaults.has_entry_script);
-            swarm.apply(vec![Change::Level(CHILDREN_LEVEL)]);
-            assert!(defaults.store(&swarm.view(), WorkloadKind::Http, &mut spec).is_empty());
-            let service = skep_api::Service::new(skep_api::Id::from_u128(1), spec.clone());
-            assert!(crate::admit_shell_use(&swarm.view(), &service).is_ok());
-            let refusal = crate::admit_shell_use(&early, &service).unwrap_err();
-            assert!(refusal.message.contains("needs feature level 10"), "{refusal}");
-            let warning = crate::health_script_warning(&swarm.view(), true, &service);
-            assert_eq!(warning.is_some_and(|it| it.contains("does not run on nodes")), !is_entry);
-            let created = admit_create_service(&swarm.view(), spec, &mut swarm.ids).unwrap();
-            swarm.write(created.changes);
-            swarm.run("run");
-            let task = swarm.find("web.1");
-            assert_eq!(task.status.err.contains("missing children"), is_entry);
-            assert!(is_entry || grant(&swarm.view(), &task).unwrap().health.is_none());
         }
     }
 
@@ -168,27 +129,11 @@ mod tests {
     #[test]
     fn a_volume_is_anonymous_unless_the_service_has_its_path() {
         let volumes = ["/cache", "/data/", "/run/secrets/key"].map(str::to_owned).to_vec();
-        let (grant, said) = deploy(7, ImageDefaults { volumes, ..Default::default() }, None);
+        let (grant, said) = deploy(ImageDefaults { volumes, ..Default::default() }, None);
         let paths = Vec::from_iter(grant.dirs.iter().map(|dir| dir.path.as_str()));
         assert_eq!(paths, ["/data", "/cache", "/tmp"]);
         assert_eq!(grant.dirs[1].source, DirSource::Anonymous);
         assert!(matches!(&said[..], [one] if one.starts_with("VOLUME /run/secrets/key does not")));
-    }
-
-    #[test]
-    fn a_volume_over_the_image_s_files_needs_a_node_that_fills_it() {
-        let mut swarm = cluster("node n1");
-        let mut spec = service_spec("web", &[]);
-        swarm.apply(vec![Change::Level(skep_api::levels::VOLUME_FILL_LEVEL)]);
-        let volumes = vec!["/seed".to_owned()];
-        ImageDefaults { volumes, fills_volumes: true, ..Default::default() }
-            .put(&mut spec.task.component);
-        let stored = &spec.task.component.labels[ImageDefaults::LABEL];
-        assert!(stored.ends_with(r#""volumes":["/seed"],"fills_volumes":true}"#), "{stored}");
-        let created = admit_create_service(&swarm.view(), spec, &mut swarm.ids).unwrap();
-        swarm.write(created.changes);
-        swarm.run("run");
-        assert!(swarm.find("web.1").status.err.contains("missing layers"));
     }
 
     #[test]
@@ -197,7 +142,6 @@ mod tests {
         let mut spec = service_spec("web", &["volume=data"]);
         spec.task.component.read_only = true;
         let volumes = ["/cache", "/data"].map(str::to_owned).to_vec();
-        swarm.apply(vec![Change::Level(IMAGE_DEFAULTS_LEVEL)]);
         ImageDefaults { volumes, ..Default::default() }.put(&mut spec.task.component);
         let created = admit_create_service(&swarm.view(), spec, &mut swarm.ids).unwrap();
         swarm.write(created.changes);

@@ -23,7 +23,6 @@ mod image;
 mod image_defaults;
 mod imports;
 mod limits;
-mod local_traffic;
 mod migration;
 pub(crate) mod name;
 mod network;

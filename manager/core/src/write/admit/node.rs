@@ -73,7 +73,7 @@ fn check_demotion(view: &View, node: &Node, reachable: &BTreeSet<u64>) -> Result
         ));
     }
     let Some(seat) = &node.seat else {
-        // A released manager promoted it, and it will never join.
+        // In the stored state of an earlier release, it may be promoted. It will never join.
         if node.description.has(WORKER_ONLY) {
             return Ok(());
         }
@@ -108,6 +108,9 @@ pub fn admit_remove_node(view: &View, id: Id<Node>, force: Force) -> Result<Vec<
             "node {id} is a cluster manager and is a member of the raft cluster. It must be \
              demoted to worker before removal"
         ));
+    }
+    if force == Force::No {
+        crate::query::held::check(view, id)?;
     }
     if node.status.state == NodeState::Ready && force == Force::No {
         return refuse(format!("node {id} is not down and can't be removed")).map_err(

@@ -1,6 +1,6 @@
 //! The record of the faults that leave a node's tasks running.
 
-use skep_api::{Error, ErrorKind, Id, Node, Result};
+use skep_api::{Id, Node, Result};
 
 use crate::state::{CAUSE_BYTES_MAX, Change, NodeFaults, View, one_line};
 use crate::write::stores::StoreName;
@@ -35,10 +35,6 @@ impl NodeFaults {
             return Ok(view.remove_record::<Self>(&key));
         }
         let change = view.put_record(&key, "", &self);
-        if !view.can_store(&change) {
-            let message = "faults are stored once every manager is upgraded";
-            return Err(Error::new(ErrorKind::FailedPrecondition, message));
-        }
         Ok((view.get(&key) != Some(&self)).then_some(change))
     }
 }

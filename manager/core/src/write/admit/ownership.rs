@@ -15,7 +15,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::levels::OWNERS_LEVEL;
 use skep_api::{Digest, Error, ErrorKind, Image, MountKind, Result, STACK_LABEL, Service};
 
 use crate::state::{Change, Key, Object, View, is_record, networks};
@@ -25,9 +24,7 @@ use crate::write::volumes::claims::{Claims, mounted};
 /// Without a `stack` every write is allowed, and a new object belongs to the stack in its label.
 pub fn admit_owner(view: &View, stack: Option<&str>, changes: &mut [Change]) -> Result<()> {
     let Some(stack) = stack else {
-        if view.level() >= OWNERS_LEVEL {
-            changes.iter_mut().for_each(|change| give(change, None));
-        }
+        changes.iter_mut().for_each(|change| give(change, None));
         return Ok(());
     };
     changes.iter_mut().for_each(|change| give(change, Some(target(view, stack, change))));

@@ -1,6 +1,5 @@
 //! Admission of pins. [`crate::query::targets::pin`] describes their effect.
 
-use skep_api::levels::PINS_LEVEL;
 use skep_api::{Error, ErrorKind, Id, Mode, Node, Result, Service, Slot, Task, TaskState, excerpt};
 
 use crate::query::live::live_versions;
@@ -35,7 +34,6 @@ impl PinOutcome {
 
 /// Admits pinning the global services of `stack`, or all, on a node. Existing pins stay as they are.
 pub fn admit_pin_node(view: &View, node: Id<Node>, stack: Option<&str>) -> Result<PinOutcome> {
-    crate::query::capabilities::check_level(view, "pinning a node", PINS_LEVEL)?;
     let node = view.node(node).ok_or_else(|| not_found("node", &node.to_string()))?;
     let (mut outcome, mut uncovered) = (PinOutcome::default(), Vec::new());
     for service in services_of(view, stack)?.filter(|service| service.job.is_none()) {

@@ -10,7 +10,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::levels::RECORDS_LEVEL;
 use skep_api::{Error, ErrorKind, PortConfig, Protocol, Result, Service};
 
 use crate::state::{Change, Key, Object, View};
@@ -84,10 +83,6 @@ fn check(view: &View, stack: Option<&str>, port: &PortConfig) -> Result<()> {
         return Err(refused(ErrorKind::PermissionDenied, "swarm-wide access")
             .hint("remove the address, or ask an administrator to publish the port"));
     }
-    if view.level() < RECORDS_LEVEL {
-        return Err(refused(ErrorKind::FailedPrecondition, "feature level 4")
-            .hint("upgrade every manager; `skep node ls` shows their versions"));
-    }
     Ok(())
 }
 
@@ -121,7 +116,6 @@ mod tests {
             (None, "", 80..91, "11 ports; the limit is 10"),
             (None, "", 2376..2379, "port 2377 is reserved"),
             (None, "", 7946..7947, "port 7946 is reserved"),
-            (None, "@127.0.0.1", 80..81, "feature level 4"),
             (Some("shop"), "@127.0.0.1", 80..81, "swarm-wide access"),
         ] {
             let error = admit_ports(&view, stack, &publish(&view, name, ports), 10).unwrap_err();

@@ -78,7 +78,7 @@ pub fn note_rollouts(view: &View, changes: &mut Vec<Change>) {
                 changes.insert(index + 1, rotation);
             }
         }
-        if let Some(change) = change.filter(|change| view.can_store(change)) {
+        if let Some(change) = change {
             changes.insert(at, change);
         }
     }

@@ -19,7 +19,6 @@ pub fn admit_create_secret(
     name::check_file(&spec.name)?;
     name::check_labels(&spec.labels)?;
     templating::check_new(
-        view,
         &spec.labels,
         &spec.name,
         templating::Content::Secret(spec.data.expose()),

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::levels::{REVISIONS_LEVEL, VOLUME_RECORDS_LEVEL};
-use skep_api::{Error, ErrorKind, Result, SwarmSettings};
+use skep_api::{Result, SwarmSettings};
 
 use crate::state::{Change, View};
 
@@ -14,16 +13,7 @@ pub fn admit_update_settings(
 ) -> Result<Option<Change>> {
     let mut settings = view.settings();
     values.iter().try_for_each(|(name, value)| settings.set(name, value))?;
-    if settings.revision_history_limit.is_some() && view.level() < REVISIONS_LEVEL {
-        let message = "revision-history-limit needs feature level 8";
-        return Err(
-            Error::new(ErrorKind::FailedPrecondition, message).hint("upgrade every manager")
-        );
-    }
-    if settings.requires_volumes.is_some() {
-        crate::query::capabilities::check_level(view, "volume-affinity", VOLUME_RECORDS_LEVEL)?;
-    }
-    crate::write::certificates::check_settings(view, &settings.acme)?;
+    crate::write::certificates::check_settings(&settings.acme)?;
     crate::write::web_ui::check_settings(view, &settings)?;
     crate::write::tenancy::names::check_settings(view, &settings)?;
     Ok((settings != view.settings()).then(|| view.put_record(SwarmSettings::KEY, "", &settings)))

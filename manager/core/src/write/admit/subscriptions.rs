@@ -121,7 +121,6 @@ mod tests {
         let apps = [("app:1", "in/{{ site }}/#", 1), ("app:2", "in/a/#", 1), ("app:3", "in/b", 1)];
         let apps = BTreeMap::from(apps.map(|(image, to, qos)| (image.to_owned(), app(to, qos))));
         let mut swarm = cluster("node n1\nsecret host");
-        swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
         let spec = |setting| service_spec("app", &["image=app:1", "secret=host", setting]);
         let created = admit_create_service(&swarm.view(), spec("replicas=1"), &mut swarm.ids);
         let Admitted { id, mut changes } = created.unwrap();

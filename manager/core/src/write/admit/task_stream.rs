@@ -275,11 +275,6 @@ fn check_task(
 fn check_node(node: &Node) -> Result<()> {
     let (fault, fix) = if node.status.state != NodeState::Ready {
         ("is not ready", "try again when `skep node ls` shows it as ready")
-    } else if !node.description.has(capability::EXEC) {
-        (
-            "runs a release of Skep that lacks `exec` and `port-forward`",
-            "upgrade that node; `skep node ls` shows the versions",
-        )
     } else if node.description.has(capability::NO_EXEC) {
         ("has turned off `exec` and `port-forward`", "its daemon was started with `--no-exec`")
     } else {

@@ -2,10 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{Error, ErrorKind, FileTemplates, Result, TEMPLATE_DRIVER_LABEL, capability};
+use skep_api::{Error, FileTemplates, Result, TEMPLATE_DRIVER_LABEL};
 use skep_template::{Template, TemplateError};
-
-use crate::state::View;
 
 type Labels = BTreeMap<String, String>;
 
@@ -15,28 +13,14 @@ pub(super) enum Content<'a> {
     Secret(&'a [u8]),
 }
 
-/// Refuses an unknown driver, invalid syntax, and any template while a node would deliver it
-/// unrendered.
-pub(super) fn check_new(
-    view: &View,
-    labels: &Labels,
-    name: &str,
-    content: Content<'_>,
-) -> Result<()> {
+/// Refuses an unknown driver and invalid syntax.
+pub(super) fn check_new(labels: &Labels, name: &str, content: Content<'_>) -> Result<()> {
     let Some(driver) = labels.get(TEMPLATE_DRIVER_LABEL) else { return Ok(()) };
     if driver != "golang" {
         return Err(Error::invalid(format!("template driver must be `golang`, got `{driver}`")));
     }
     check_syntax(&content)
-        .map_err(|why| Error::invalid(format!("`{name}` is not a valid template: {why}")))?;
-    let (Content::Config(bytes) | Content::Secret(bytes)) = content;
-    crate::query::node_labels::LabelReads::of_file(bytes).check_supported(view)?;
-    // Level 0 is a node that has not described itself yet.
-    let mut described = view.nodes().filter(|node| node.description.level != 0);
-    let old = described.find(|node| !node.description.has(capability::TEMPLATES));
-    let Some(old) = old else { return Ok(()) };
-    let message = format!("node {} cannot render templates", old.description.hostname);
-    Err(Error::new(ErrorKind::FailedPrecondition, message).hint("upgrade or remove that node"))
+        .map_err(|why| Error::invalid(format!("`{name}` is not a valid template: {why}")))
 }
 
 /// Refuses a change of driver: it would change the content that running tasks were given.
@@ -69,7 +53,7 @@ mod tests {
         let view = crate::Store::new().view();
         let check = |driver: &str, content| {
             let labels = [(TEMPLATE_DRIVER_LABEL.to_owned(), driver.to_owned())].into();
-            check_new(&view, &labels, "conf", content).map_err(|error| error.message)
+            check_new(&labels, "conf", content).map_err(|error| error.message)
         };
         assert_eq!(check("golang", Content::Config(br#"{{secret "key"}}"#)), Ok(()));
         assert!(check("jinja", Content::Config(b"x")).unwrap_err().contains("must be `golang`"));

@@ -1,22 +1,19 @@
 //! Admission for update windows and locks. [`crate::query::targets::guard`] describes their effect.
 
-use skep_api::levels::UPDATE_GUARD_LEVEL;
 use skep_api::{
     Compat, Error, ErrorKind, Id, Mode, Node, NodeState, ReadinessReport, Result, ServiceSpec,
     Slot, Task, UpdateGuard, UpdateWindow,
 };
 
 use super::pin::{PinOutcome, services_of};
-use crate::query::capabilities::check_level;
 use crate::query::targets::guard;
 use crate::query::updates::replaces_tasks;
 use crate::state::{Change, Readiness, UpdateOverride, View, not_found};
 
-pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
+pub(super) fn check(spec: &ServiceSpec) -> Result<()> {
     let window = spec.labels.get(UpdateWindow::LABEL).map(|_| UpdateWindow::LABEL);
     let lock = UpdateGuard::lock_lifetime(&spec.labels).map(|_| UpdateGuard::LOCK_LABEL);
     let Some(label) = window.or(lock) else { return Ok(()) };
-    check_level(view, &format!("label {label}"), UPDATE_GUARD_LEVEL)?;
     let (rule, hint) = if spec.mode.is_job() {
         ("does not apply to a job", "remove it; an update lets a scheduled run finish")
     } else if spec.mode != Mode::Global {
@@ -67,13 +64,11 @@ pub fn admit_readiness_report(
         return Err(Error::new(ErrorKind::Unavailable, format!("node {key} has no session")));
     };
     let record = Readiness { since: node.status.since, services };
-    let change = (stored != Some(&record)).then(|| view.put_record(&key, "", &record));
-    Ok(change.filter(|change| view.can_store(change)))
+    Ok((stored != Some(&record)).then(|| view.put_record(&key, "", &record)))
 }
 
 /// Admits that the waiting updates of `stack`, or all, disregard a node's windows and locks.
 pub fn admit_update_now(view: &View, node: Id<Node>, stack: Option<&str>) -> Result<PinOutcome> {
-    check_level(view, "overriding an update window or lock", UPDATE_GUARD_LEVEL)?;
     let (key, slot) = (node.to_string(), Slot::Node(node));
     let node = view.node(node).ok_or_else(|| not_found("node", &key))?;
     let mut record = view.get::<UpdateOverride>(&key).cloned().unwrap_or_default();

@@ -3,7 +3,6 @@
 
 use skep_api::{
     Error, FileSource, Result, Secret, ServiceSpec, Task, Tenant, Upstream, UpstreamGrant,
-    capability,
 };
 
 use super::action::Actions;
@@ -93,9 +92,8 @@ pub(crate) fn any_exists(view: &View) -> bool {
 /// The upstreams of a placed task. Its service's own hide those of its invitation.
 pub(crate) fn grants(view: &View, task: &Task) -> Vec<UpstreamGrant> {
     let node = task.node.filter(|_| has_any(view, task)).and_then(|id| view.node(id));
-    let is_served = node.is_some_and(|it| it.description.has(capability::UPSTREAMS));
-    let (true, Some(service), Some(settings)) =
-        (is_served, view.service(task.service), view.task_settings(task))
+    let (Some(_), Some(service), Some(settings)) =
+        (node, view.service(task.service), view.task_settings(task))
     else {
         return Vec::new();
     };

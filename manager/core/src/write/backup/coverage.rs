@@ -9,7 +9,7 @@ use skep_api::{
 
 use crate::query::constraint::Constraint;
 use crate::query::live::live_versions;
-use crate::query::tenancy::allowed::policy_allows;
+use crate::query::tenancy::allowed::allows_node;
 use crate::state::{
     BackupSettings, Invitation, LostNode, NodeVolumes, Rollout, SharedImages, StackExpiry,
     TenantTemplate, View, Volume, VolumeHome,
@@ -92,5 +92,5 @@ pub(super) fn may_run_on(view: &View, service: &Service, node: &Node) -> bool {
     let holds = |text: &String| Constraint::parse(text).is_ok_and(|one| one.holds(node));
     let allows = |spec: &ServiceSpec| spec.task.placement.constraints.iter().all(holds);
     (allows(&service.spec) || live_versions(view, service).iter().any(|it| allows(it.spec)))
-        && view.tenant_of_service(service.id).is_none_or(|tenant| policy_allows(tenant, node))
+        && view.tenant_of_service(service.id).is_none_or(|tenant| allows_node(tenant, node))
 }

@@ -10,8 +10,7 @@
 //! | an access credential or a named token | removed unless that has it | removed | kept |
 //! | a worker | removed unless that has it | kept | kept |
 //!
-//! The workers hold the data that the recovered swarm needs. Below feature level 10, an invitation
-//! is removed instead of closed, and below 11 a loan is removed instead of suspended.
+//! The workers hold the data that the recovered swarm needs.
 
 use std::collections::BTreeSet;
 
@@ -57,12 +56,11 @@ pub fn revoke_again(
         if is_doubtful(invitation.proof) {
             let mut closed = invitation.clone();
             closed.link_mut().is_closed = true;
-            let close = view.put_record(name, "", &closed);
-            if is_revoked(of_invitation(invitation)) || !view.can_store(&close) {
+            if is_revoked(of_invitation(invitation)) {
                 changes.extend(Invitation::removal(view, name));
                 continue;
             }
-            changes.push(close);
+            changes.push(view.put_record(name, "", &closed));
         }
         changes.extend(suspend_loan(view, name, &|it| is_withheld(of_lent(invitation, it))));
     }
@@ -96,8 +94,7 @@ fn suspend_loan(view: &View, name: &str, is_withheld: &dyn Fn(&Upstream) -> bool
     if suspended.len() == loan.suspended.len() {
         return Vec::new();
     }
-    let change = view.put_record(name, "", &Loan { suspended, ..loan.clone() });
-    if view.can_store(&change) { vec![change] } else { Loan::removal(view, name).collect() }
+    vec![view.put_record(name, "", &Loan { suspended, ..loan.clone() })]
 }
 
 /// Until when a node that a restore removes is refused: twice a certificate's life, because the
@@ -132,18 +129,15 @@ mod tests {
     use skep_api::{AccessSpec, Role};
 
     use super::*;
+    use crate::admit_create_access;
     use crate::state::TokenTerms;
     use crate::tests::{Cluster, authority, cluster, secret};
     use crate::write::enrolment::create_token;
-    use crate::{FEATURE_LEVEL, admit_create_access};
 
     /// A swarm with an access credential, an invitation, a token and a worker of each name.
     fn swarm() -> Cluster {
         let mut swarm = cluster("node kept\nnode leaked");
-        swarm.apply(vec![
-            Change::Level(FEATURE_LEVEL),
-            Change::Create(Object::Authority(authority())),
-        ]);
+        swarm.apply(vec![Change::Create(Object::Authority(authority()))]);
         for (name, byte) in [("kept", 101), ("leaked", 102)] {
             let (view, proof) = (swarm.view(), Digest([byte; 32]));
             let spec = AccessSpec {

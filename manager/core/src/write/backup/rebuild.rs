@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
     Availability, CollectMap, Error, ErrorKind, Id, IdGen, Node, NodeRole, NodeState, OrderBy,
-    Result, StorageGrant, StoreRecord, TaskState, capability, excerpt, map_of,
+    Result, StorageGrant, StoreRecord, TaskState, excerpt, map_of,
 };
 
 pub(crate) use self::hold::Hold;
@@ -333,7 +333,6 @@ impl<'a> State<'a> {
         let tenant = self.view.tenant_of_stack(name.stack());
         let suitable = self.view.nodes().filter(|node| {
             is_ready(node)
-                && node.description.has(capability::STORES)
                 && tenant.is_none_or(|tenant| allows_node(tenant, node))
                 && (name.node().is_none() || Some(node.id) == successor)
         });

@@ -9,7 +9,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use skep_api::levels::{BACKUP_FLUSH_LEVEL, BACKUP_LEVEL, BACKUP_TUNING_LEVEL};
 use skep_api::{
     BackupPlan, CollectMap, Error, ErrorKind, Id, Quota, Result, Secret, ServiceSpec, Time,
     excerpt, format_duration,
@@ -73,9 +72,7 @@ impl BackupSettings {
     /// The budgets in bytes, by the IDs of the tenants that have one.
     pub fn budgets(&self, view: &View) -> BTreeMap<String, u64> {
         let factor = u64::from(self.budget_factor());
-        // No history is deleted before the budget can be set.
-        let applies = factor > 0 && view.level() >= BACKUP_TUNING_LEVEL;
-        let budgets = view.tenants().filter(|_| applies).filter_map(|tenant| {
+        let budgets = view.tenants().filter(|_| factor > 0).filter_map(|tenant| {
             Some((tenant.id.clone(), tenant.quotas.limit(Quota::Disk)?.saturating_mul(factor)))
         });
         budgets.collect_map()
@@ -126,16 +123,6 @@ impl BackupSettings {
 
     /// Admits these settings.
     pub fn admit_put(&self, view: &View) -> Result<Change> {
-        if view.level() < BACKUP_LEVEL {
-            return Err(needs_level("continuous backup", BACKUP_LEVEL));
-        }
-        let is_tuned = self.upload_period_secs.is_some() || self.tenant_budget.is_some();
-        if is_tuned && view.level() < BACKUP_TUNING_LEVEL {
-            return Err(needs_level("--upload-period or --tenant-budget", BACKUP_TUNING_LEVEL));
-        }
-        if self.flushed.is_some() && view.level() < BACKUP_FLUSH_LEVEL {
-            return Err(needs_level("a backup of single stores", BACKUP_FLUSH_LEVEL));
-        }
         if !(1..=UPLOAD_PERIOD_SECS_MAX).contains(&self.upload_period().as_secs()) {
             let value = format_duration(self.upload_period());
             return Err(Error::invalid(format!("--upload-period {value} must be from 1s to 1h")));
@@ -176,8 +163,7 @@ pub fn fork(view: &View, set: String) -> Option<Change> {
     settings.start_set(view, set);
     // The statement was about the original's predecessors, whose sets the original still reads.
     settings.original_retired = false;
-    settings.original_interval_secs =
-        (view.level() >= BACKUP_TUNING_LEVEL).then_some(settings.interval_secs);
+    settings.original_interval_secs = Some(settings.interval_secs);
     settings.enabled_at = view.time();
     Some(view.put_record(KEY, "", &settings))
 }
@@ -188,7 +174,7 @@ pub fn admit(view: &View, changes: &[Change]) -> Result<()> {
     let secret = BackupSettings::of(view).and_then(|settings| view.secret(settings.secret?));
     for change in changes {
         let spec = change.written_service().map(|service| &*service.spec);
-        spec.map_or(Ok(()), |spec| check_volumes(view, spec))?;
+        spec.map_or(Ok(()), |spec| check_volumes(spec))?;
         let Some(secret) = secret else { continue };
         let fault = match change {
             Change::Remove(Key::Secret(id)) if *id == secret.id => "removed",
@@ -251,11 +237,8 @@ fn chosen(spec: &ServiceSpec) -> Vec<String> {
     BackupPlan::chosen_volumes(&spec.labels)
 }
 
-fn check_volumes(view: &View, spec: &ServiceSpec) -> Result<()> {
+fn check_volumes(spec: &ServiceSpec) -> Result<()> {
     let label = BackupPlan::VOLUMES_LABEL;
-    if view.level() < BACKUP_LEVEL && spec.labels.contains_key(label) {
-        return Err(needs_level(&format!("label {label}"), BACKUP_LEVEL));
-    }
     let Some(unknown) = chosen(spec).into_iter().find(|name| mounted_volume(spec, name).is_none())
     else {
         return Ok(());
@@ -263,9 +246,4 @@ fn check_volumes(view: &View, spec: &ServiceSpec) -> Result<()> {
     let (service, unknown) = (&spec.name, excerpt(&unknown));
     Err(Error::invalid(format!("label {label}: service {service} mounts no volume `{unknown}`"))
         .hint("list the names of volumes that the service mounts; bind mounts cannot be backed up"))
-}
-
-fn needs_level(feature: &str, level: u32) -> Error {
-    Error::new(ErrorKind::FailedPrecondition, format!("{feature} needs feature level {level}"))
-        .hint("upgrade all managers; `skep node ls` shows their versions")
 }

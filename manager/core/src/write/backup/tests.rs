@@ -11,7 +11,6 @@ use crate::{
 
 fn swarm(script: &str) -> Cluster {
     let mut swarm = cluster(script);
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     swarm
 }
 
@@ -86,9 +85,6 @@ fn a_flush_reaches_the_nodes_but_makes_no_volume_due() {
     let [last, now] = [5, 9].map(Time::from_secs);
     settings.flush(now);
     assert!(!settings.is_due(Some(last), now));
-    let mut old = cluster("node n1");
-    old.apply(vec![Change::Level(7)]);
-    assert!(settings.admit_put(&old.view()).unwrap_err().message.contains("feature level 8"));
     let mut swarm = swarm("node n1");
     swarm.apply(vec![settings.admit_put(&swarm.view()).unwrap()]);
     assert_eq!(plan(&swarm.view()).unwrap().requested, now);

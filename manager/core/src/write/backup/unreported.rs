@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::levels::INVENTORY_LEVEL;
 use skep_api::{Node, NodeState};
 
 use super::volumes::Choice;
@@ -24,10 +23,10 @@ pub struct Unreported {
 
 /// What `node` may hold without the managers' knowledge.
 pub fn unreported(view: &View, node: &Node) -> Unreported {
-    let obstacle = if node.status.state != NodeState::Ready {
-        Some("its node is not available")
-    } else if node.description.level < INVENTORY_LEVEL {
+    let obstacle = if node.is_held() {
         Some("its node cannot confirm that it is unused; upgrade the node")
+    } else if node.status.state != NodeState::Ready {
+        Some("its node is not available")
     } else {
         None
     };

@@ -11,7 +11,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::levels::ALL_VOLUMES_LEVEL;
 use skep_api::{BackupPlan, Id, MountKind, Node, Service, ServiceSpec, Slot, Time};
 
 use super::coverage::may_run_on;
@@ -20,6 +19,9 @@ use crate::query::mounts::{Mounts, is_for_any_slot, may_be_equal, pattern, sourc
 use crate::query::updates::replaces_tasks;
 use crate::state::labels::volumes_of;
 use crate::state::{HeldVolume, NodeVolumes, View, Volume, is_global};
+
+/// The backups of a state below this feature level have only the volumes in `backup_volumes`.
+const ALL_VOLUMES_SINCE: u32 = 11;
 
 /// A volume on one node that is backed up.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -170,8 +172,7 @@ impl<'a> Choice<'a> {
             Some("it has the label skep.backup=false")
         } else if BackupPlan::is_wanted_by(&self.node.spec.labels) == Some(false) {
             Some("its node has the label skep.backup=false")
-        } else if self.view.level() < ALL_VOLUMES_LEVEL {
-            // A state of such a level is also restored by this rule.
+        } else if self.view.level() < ALL_VOLUMES_SINCE {
             Some("it is not in `backup_volumes`, which is needed below feature level 11")
         } else {
             None
@@ -207,11 +208,10 @@ mod tests {
     use super::*;
     use crate::tests::{Cluster, cluster, service_spec};
     use crate::write::backup::restore::volumes::check_destination;
-    use crate::{Change, FEATURE_LEVEL, admit_create_service, admit_volume_report};
+    use crate::{admit_create_service, admit_volume_report};
 
     fn swarm(nodes: &str) -> Cluster {
         let mut swarm = cluster(nodes);
-        swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
         swarm
     }
 

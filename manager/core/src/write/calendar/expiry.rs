@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 use skep_api::{Access, Tenant, Time};
 
-use super::{Accepted, CALENDAR_LEVEL};
+use super::Accepted;
 use crate::state::{Change, Expired, ReadmissionApproval, View};
 
 impl View {
@@ -51,9 +51,6 @@ pub(crate) fn reconcile(view: &View, now: Time) -> Vec<Change> {
     let date = view.date(now);
     let due = Vec::from_iter(view.tenants().filter(|of| !of.suspended && of.is_expired(date)));
     let mut changes = Vec::from_iter(due.iter().map(|tenant| set_suspended(view, tenant, true)));
-    if view.level() < CALENDAR_LEVEL {
-        return changes;
-    }
     let lapsed = approvals(view).filter(|(_, at)| *at <= now);
     changes.extend(lapsed.filter_map(|(key, _)| view.remove_record::<ReadmissionApproval>(key)));
     let is_suspended = |name: &String| view.tenant(name).is_some_and(|tenant| tenant.suspended);
@@ -74,9 +71,6 @@ pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     let active = view.tenants().filter(|tenant| !tenant.suspended);
     let tenant = active.filter_map(Tenant::expires_at).min();
     let tenant = tenant.map(|date| (view.time_of(date), "a tenant expires"));
-    if view.level() < CALENDAR_LEVEL {
-        return tenant;
-    }
     let credential = unlisted(view).chain(approvals(view).map(|(_, at)| at)).min();
     tenant.into_iter().chain(credential.map(|at| (at, "a credential expires"))).min()
 }

@@ -25,8 +25,6 @@ pub use self::agreement::{Agreement, agree, disputed_by_workers, is_set};
 pub use self::step::{Accepted, SwarmClock, admit_accept_time, follow};
 use crate::state::{Calendar, Step, View};
 
-/// The feature level from which a swarm records its calendar.
-pub const CALENDAR_LEVEL: u32 = skep_api::levels::CALENDAR_LEVEL;
 /// How far clocks may differ and still agree. Synchronised clocks are much closer.
 pub const SKEW_MAX: Duration = Duration::from_secs(5);
 /// The smallest step that is recorded. Anything less may be the delay of a message.

@@ -9,9 +9,9 @@
 
 use std::time::Duration;
 
-use skep_api::{Error, ErrorKind, Result, Skew, Time};
+use skep_api::{Result, Skew, Time};
 
-use super::{CALENDAR_LEVEL, STEP_MIN, expiry};
+use super::{STEP_MIN, expiry};
 use crate::state::{Calendar, Change, Step, View};
 
 /// The steps that are kept. A device that is switched off each night adds one or two per day.
@@ -40,7 +40,7 @@ pub struct Accepted {
 /// The changes after which the calendar shows `date` at the swarm time `now`.
 pub fn follow(view: &View, now: Time, date: Time, clock: SwarmClock) -> Vec<Change> {
     let shown = view.date(now);
-    if view.level() < CALENDAR_LEVEL || Skew::between(date, shown).size() < STEP_MIN {
+    if Skew::between(date, shown).size() < STEP_MIN {
         return Vec::new();
     }
     // A step comes after everything that is stored.
@@ -67,14 +67,6 @@ pub fn follow(view: &View, now: Time, date: Time, clock: SwarmClock) -> Vec<Chan
 /// Admits an administrator's statement that the calendar is right. Credentials and tenants that
 /// expired only because it was ahead become valid again.
 pub fn admit_accept_time(view: &View, now: Time) -> Result<Accepted> {
-    if view.level() < CALENDAR_LEVEL {
-        let message = format!(
-            "accepting the time requires feature level {CALENDAR_LEVEL}, but the swarm has {}",
-            view.level()
-        );
-        return Err(Error::new(ErrorKind::FailedPrecondition, message)
-            .hint("upgrade all managers first: `skep node ls` shows their versions"));
-    }
     let mut accepted = expiry::revive(view, now);
     let calendar = Calendar { stepped_at: None, set_back_from: None, ..view.calendar().clone() };
     if calendar != *view.calendar() {

@@ -13,7 +13,7 @@ use crate::state::Expired;
 use crate::tests::{Cluster, authority, cluster, service_spec};
 use crate::write::certificates;
 use crate::{
-    Change, FEATURE_LEVEL, Object, ReadmissionApproval, Store, TenantRequest, admit_create_access,
+    Change, Object, ReadmissionApproval, Store, TenantRequest, admit_create_access,
     admit_create_service, admit_put_tenants,
 };
 
@@ -22,7 +22,6 @@ const DAY: i64 = 24 * HOUR;
 
 fn swarm() -> Cluster {
     let mut swarm = cluster("wait 1800000000\nnode n1");
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     swarm
 }
 
@@ -387,19 +386,6 @@ fn workers_that_did_not_follow_a_step_dispute_the_calendar() {
         let expected = is_disputed.then_some(Skew::from_nanos_ahead(stepped * 1_000_000_000));
         assert_eq!(disputed_by_workers(&swarm.view()), expected, "{stepped} {workers:?}");
     }
-}
-
-#[test]
-fn nothing_is_recorded_until_all_managers_are_upgraded() {
-    let mut swarm = cluster("node n1");
-    swarm.apply(vec![Change::Level(CALENDAR_LEVEL - 1)]);
-    assert!(follow(&swarm.view(), swarm.now, plus(swarm.now, DAY), SwarmClock::Current).is_empty());
-    token(&mut swarm, "hour", HOUR);
-    wait(&mut swarm, 2 * HOUR);
-    assert_eq!(valid_tokens(&swarm), "");
-    assert_eq!(swarm.view().all::<Expired>().count(), 0);
-    let error = admit_accept_time(&swarm.view(), swarm.now).unwrap_err();
-    assert!(error.message.contains("requires feature level 6"), "{error}");
 }
 
 #[test]

@@ -1,9 +1,8 @@
 //! The state and the settings of DNS-01 challenges.
 
-use skep_api::levels::DNS_CHALLENGE_LEVEL;
 use skep_api::{AcmeSettings, DnsProvider, Error, Result};
 
-use crate::state::{Change, DnsChallenge, View, needs_upgrade};
+use crate::state::{Change, DnsChallenge, View};
 
 /// The delays after failed removals of a TXT record. After the last, the record is left in its zone.
 const RETRY_SECS: [u64; 4] = [10, 600, 3600, 24 * 3600];
@@ -25,16 +24,9 @@ impl DnsChallenge {
     }
 }
 
-/// Refuses ACME settings that are incomplete, or that some manager would drop.
-pub(crate) fn check_settings(view: &View, acme: &AcmeSettings) -> Result<()> {
+/// Refuses ACME settings that are incomplete.
+pub(crate) fn check_settings(acme: &AcmeSettings) -> Result<()> {
     let (dns, account) = (&acme.dns, &acme.external_account);
-    let level = view.level();
-    if level < DNS_CHALLENGE_LEVEL && !(dns.is_empty() && account.is_empty()) {
-        let message = format!(
-            "DNS-01 and external account binding need feature level {DNS_CHALLENGE_LEVEL}, and the swarm has {level}"
-        );
-        return Err(needs_upgrade(message));
-    }
     if matches!(dns.provider, Some(DnsProvider::Rfc2136(_))) && dns.key.is_none() {
         return Err(Error::invalid("updates by RFC 2136 need a TSIG key")
             .hint("add `--acme-dns-key FILE`, or use `--acme-dns off`"));

@@ -1,6 +1,5 @@
 use std::collections::BTreeSet;
 
-use skep_api::levels::RECORDS_LEVEL;
 use skep_api::{KeyText, Secret, SecretBytes};
 
 use super::*;
@@ -21,7 +20,6 @@ struct Leader {
 impl Leader {
     fn new(routes: &str) -> Self {
         let mut swarm = cluster("secret pem");
-        swarm.apply(vec![Change::Level(RECORDS_LEVEL)]);
         swarm.run(&format!("svc web label=skep.routes:{routes}"));
         Self { swarm, now: 1000 * DAY }
     }
@@ -248,7 +246,6 @@ const WILDCARD: &str = "*.t.test";
 impl Leader {
     fn with_dns(routes: &str) -> Self {
         let mut leader = Self::new(routes);
-        leader.swarm.apply(vec![Change::Level(6)]);
         leader.set("acme-directory", DIRECTORY);
         leader.set("acme-dns", "hook");
         leader
@@ -326,7 +323,6 @@ fn a_txt_record_is_removed_once_no_order_continues() {
     let stored = r#"{"name":"n","value":"v","failures":0,"retry_at":0}"#;
     assert_eq!(serde_json::to_string(&record).unwrap(), stored);
     let put = view.put_record(WILDCARD, "", &record);
-    assert_eq!(put.level(), 6);
     leader.swarm.apply(vec![put]);
     leader.swarm.apply(save_order(&view, &view.settings().acme, WILDCARD, &order, None));
     let (view, failure) = (leader.swarm.view(), Failure::default());
@@ -344,15 +340,12 @@ fn a_txt_record_is_removed_once_no_order_continues() {
 }
 
 #[test]
-fn incomplete_settings_and_those_of_a_later_level_are_refused() {
-    for (level, name, value, expected) in [
-        (5, "acme-dns", "hook", "feature level 6"),
-        (5, "acme-eab-kid", "kid", "feature level 6"),
-        (6, "acme-eab-kid", "kid", "both a key ID and a key"),
-        (6, "acme-dns", "rfc2136://192.0.2.1", "need a TSIG key"),
+fn incomplete_settings_are_refused() {
+    for (name, value, expected) in [
+        ("acme-eab-kid", "kid", "both a key ID and a key"),
+        ("acme-dns", "rfc2136://192.0.2.1", "need a TSIG key"),
     ] {
-        let mut swarm = cluster("node n1");
-        swarm.apply(vec![Change::Level(level)]);
+        let swarm = cluster("node n1");
         let values = [(name.to_owned(), value.to_owned())].into();
         let error = admit_update_settings(&swarm.view(), &values).unwrap_err();
         assert!(error.message.contains(expected), "{error}");

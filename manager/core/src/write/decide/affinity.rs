@@ -34,7 +34,7 @@ use super::rank;
 use crate::query::mounts::Mounts;
 use crate::query::moves::{awaited, hostname, refuge};
 use crate::query::volumes::Home;
-use crate::state::{Change, View, Volume};
+use crate::state::{Change, View};
 use crate::write::backup::awaits_restore;
 use crate::write::volumes::copies::{Copies, Holder};
 use crate::write::volumes::home::unseen_runs;
@@ -256,11 +256,8 @@ impl<'a> Affinity<'a> {
                     && update.started_at.as_nanos() <= home.since_ns
             });
         let view = self.view;
-        let could_move = |node: &Id<Node>| {
-            view.can_store_kind::<Volume>()
-                && is_supported(view, *node)
-                && is_supported(view, home.node)
-        };
+        let could_move =
+            |node: &Id<Node>| &&is_supported(view, *node) && is_supported(view, home.node);
         let before =
             home.left.first().filter(|it| undoes_move && !home.is_binding && !could_move(it));
         before.copied().into_iter().chain([home.node])
@@ -290,7 +287,7 @@ impl<'a> Affinity<'a> {
         task: &Task,
         node: &Node,
     ) -> bool {
-        if reboots::is_awaited(self.view, node) {
+        if reboots::is_awaited(self.view, node) || node.is_held() {
             return true;
         }
         if matches!(node.status.state, NodeState::Unknown | NodeState::Disconnected) {

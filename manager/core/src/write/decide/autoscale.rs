@@ -17,6 +17,7 @@ use std::time::Duration;
 use skep_api::{Autoscale, Id, LoadMetric, NanoCpus, Service, Time, UpdateState, format_duration};
 
 use super::scale_to_zero::{RECORDS_PER_PERIOD, reports_due_at, set_demand, silence_max};
+use crate::query::held;
 use crate::state::{Change, Rollout, View};
 
 /// One step down removes one in this many tasks.
@@ -106,7 +107,10 @@ fn steps(view: &View) -> impl Iterator<Item = (Time, Change)> {
         let tasks = view.replicas(service).filter(|tasks| *tasks > policy.floor())?;
         let update = service.update_state();
         let awaits_promotion = Rollout::staged(view, service).is_some_and(|record| record.passed);
-        if update.is_some_and(UpdateState::is_in_progress) && !awaits_promotion {
+        // A held node reports no load.
+        if (update.is_some_and(UpdateState::is_in_progress) && !awaits_promotion)
+            || held::has_task_of(view, service)
+        {
             return None;
         }
         let confirmed = service.demand.unwrap_or_default().at.max(service.meta.updated_at);

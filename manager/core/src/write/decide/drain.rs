@@ -93,6 +93,7 @@ fn is_blocked(view: &View, task: &Task) -> bool {
         && !view.nodes().any(|node| {
             matches!(node.status.state, NodeState::Unknown | NodeState::Disconnected)
                 && node.spec.availability == Availability::Active
+                && !node.is_held()
         })
 }
 

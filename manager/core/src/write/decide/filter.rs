@@ -6,16 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{
-    Compat, Id, LoadMetric, Node, PortConfig, Protocol, Service, ServiceSpec, StoreScope,
-    StoreSpec, Task, Workload, capability,
-};
+use skep_api::{Compat, Id, Node, PortConfig, Protocol, Service, ServiceSpec, Task, Workload};
 
 use super::candidate::Candidates;
 use crate::query::constraint::Constraint;
 use crate::query::node_labels::LabelReads;
 use crate::query::nodes::is_ready;
-use crate::query::tenancy::allowed::policy_allows;
+use crate::query::tenancy::allowed::allows_node;
 use crate::query::updates::is_same_image;
 use crate::query::{binds, devices, rollout};
 use crate::state::{NodeSummary, View, host_ports};
@@ -48,51 +45,7 @@ const BASIC_PLATFORMS: [&str; 2] = ["wasip1", "wasip2"];
 impl Filter {
     /// The capabilities that a task needs of its node.
     pub(crate) fn needs<'a>(view: &'a View, task: &Task) -> Vec<&'a str> {
-        let mut needs =
-            rollout::workload(view, task).map(Workload::capabilities).unwrap_or_default();
-        let autoscale = view.task_settings(task).and_then(|settings| settings.autoscale);
-        let scales_on_cpu = autoscale.is_some_and(|it| it.metric == LoadMetric::Cpu);
-        let is_per_node = |store: &StoreSpec| store.scope == Some(StoreScope::Node);
-        let settings = view.task_settings(task);
-        let has_node_store = settings.is_some_and(|it| it.stores.values().any(is_per_node));
-        let has_tls_store = settings.is_some_and(|it| it.stores.values().any(StoreSpec::uses_tls));
-        let has_entry_script = view
-            .spec_of(task)
-            .is_some_and(|spec| crate::query::in_shell::has_entry_script(&spec.task.component));
-        let features = [
-            (capability::REDIS_TLS, has_tls_store),
-            (capability::CONNECTIONS, settings.is_some_and(|it| !it.connections.is_empty())),
-            (capability::STORE_CATALOG, has_node_store),
-            (capability::ROUTES, !view.routes_of(task.service).is_empty()),
-            (capability::TENANTS, view.tenant_of_service(task.service).is_some()),
-            (capability::EVENT_TIMEOUT, settings.is_some_and(|it| it.event_timeout.is_some())),
-            (capability::CHILDREN, has_entry_script),
-            (capability::COMMANDS, settings.is_some_and(|it| it.command_of.is_some())),
-            (capability::INVOKE, settings.is_some_and(|it| it.invoke.is_some())),
-            (capability::CPU_LOAD, scales_on_cpu),
-            (capability::DOCKER_API, settings.is_some_and(|it| it.docker_api.is_some())),
-            (capability::EXTERNAL_SERVERS, settings.is_some_and(|it| it.external.is_some())),
-            (
-                capability::LOCAL_TRAFFIC,
-                view.service(task.service).is_some_and(|it| view.service_settings(it).is_local),
-            ),
-            (
-                capability::UPDATE_GUARDS,
-                settings
-                    .is_some_and(|it| it.update_lock.is_some() || !it.update_windows.is_empty()),
-            ),
-            (capability::LAYERS, settings.is_some_and(|it| it.fills_image_volumes)),
-            (capability::BLOB_BUCKETS, settings.is_some_and(|it| it.blobs.is_some())),
-            (capability::UPSTREAMS, crate::write::admit::upstreams::has_any(view, task)),
-            (capability::STATIC_FILES, settings.is_some_and(|it| !it.static_files.is_empty())),
-            (capability::LLM, settings.is_some_and(|it| it.llm.is_some())),
-            (
-                capability::REPLICATED_STORES,
-                crate::write::replication::requires_replication(view, task),
-            ),
-        ];
-        needs.extend(features.into_iter().filter(|(_, is_used)| *is_used).map(|(name, _)| name));
-        needs
+        rollout::workload(view, task).map(Workload::capabilities).unwrap_or_default()
     }
 
     /// Swarm's message for this many rejected nodes.
@@ -288,7 +241,7 @@ impl<'a> Want<'a> {
     }
 
     fn is_allowed(&self, node: &Node) -> bool {
-        self.tenant.is_none_or(|tenant| policy_allows(tenant, node))
+        self.tenant.is_none_or(|tenant| allows_node(tenant, node))
     }
 
     /// The needed capabilities that `node` lacks.

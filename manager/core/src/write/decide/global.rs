@@ -43,7 +43,7 @@ use crate::query::outdated::Outdated;
 use crate::query::targets::{self, pin};
 use crate::query::tasks::{is_restarted, may_run, stays};
 use crate::query::updates::{is_made_by, stops_first};
-use crate::query::{depends_on, rollout};
+use crate::query::{depends_on, held, rollout};
 use crate::state::{Change, Making, Object, Pin, Rollout, Rotation, View, new_task};
 
 /// Whether a node may run a task of a global service or job.
@@ -88,6 +88,7 @@ pub(crate) fn eligibility(view: &View, service: &Service, node: &Node) -> Eligib
     if node.status.state == NodeState::Down || !has_target(view, service, node) {
         Eligibility::Closed
     } else if node.spec.availability == Availability::Pause
+        || node.is_held()
         || pin::holds_migration(view, service, node.id)
     {
         Eligibility::Paused
@@ -142,7 +143,8 @@ fn one_node(
     let wanted: Vec<_> = view.tasks_in(service.id, slot).filter(|task| task.is_wanted()).collect();
     match eligibility(view, service, node) {
         Eligibility::Closed => {
-            wanted.into_iter().filter(|task| !stays(view, task)).map(shut).collect()
+            let leaves = |task: &&Task| !stays(view, task) && !held::keeps(view, task);
+            wanted.into_iter().filter(leaves).map(shut).collect()
         }
         Eligibility::Paused => surplus(view, &wanted).into_iter().map(shut).collect(),
         Eligibility::Open if wanted.is_empty() => {

@@ -11,7 +11,7 @@
 //! | Modules | Decide |
 //! |---|---|
 //! | `subnet`, `endpoint` | Subnets, published ports, virtual IPs and task addresses |
-//! | `rotation`, `role`, `level` | Root rotation, node roles and the feature level |
+//! | `rotation`, `role` | Root rotation and node roles |
 //! | `update`, `update_progress`, `order_fallback` | The next step of an update or rollback |
 //! | `proof` | Whether an update's version has run, without which it does not complete |
 //! | `refresh` | Which tasks of earlier versions restart for a rotated secret or config |
@@ -48,7 +48,6 @@ mod forecast;
 mod generic;
 pub(crate) mod global;
 pub(crate) mod job;
-mod level;
 pub(crate) mod moves;
 mod nodes;
 mod order_fallback;
@@ -102,7 +101,7 @@ use crate::query::dirty::Dirty;
 use crate::query::live::retention::{self, Author};
 use crate::query::live::{connectivity, retaining};
 use crate::query::{rollout, targets};
-use crate::state::{Change, Draft, NodeFaults, Resuming, Rollout, Rotation, View};
+use crate::state::{Change, Draft, FEATURE_LEVEL, NodeFaults, Resuming, Rollout, Rotation, View};
 use crate::write::calendar::expiry;
 use crate::write::{enrolment, rollback_workload, tenancy, volumes};
 
@@ -388,17 +387,12 @@ impl Pass<'_> {
         nodes
     }
 
-    /// Raises the feature level if one of these nodes is a manager whose version changed.
-    fn level(&mut self, nodes: &BTreeSet<Id<Node>>) {
-        let view = self.draft.view();
-        let manages = |id: &Id<Node>| view.node(*id).is_some_and(|node| node.seat.is_some());
-        let raised = if nodes.iter().any(manages) { level::raise(&view) } else { None };
-        drop(view);
-        if raised.is_some() {
-            // Records of the new level may be due.
+    /// Raises the stored feature level to that of this version.
+    fn level(&mut self) {
+        if self.stored.level() < FEATURE_LEVEL {
             self.left.merge(&Dirty::everything());
+            self.draft.close(vec![Change::Level(FEATURE_LEVEL)]);
         }
-        self.draft.close(raised.into_iter().collect());
     }
 
     /// Replaces tasks that ended or lost their node, and starts those whose delay is over.

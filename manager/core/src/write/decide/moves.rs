@@ -22,13 +22,13 @@ use super::filter::Want;
 use crate::query::moves::{active, hostname};
 use crate::query::nodes::is_ready;
 use crate::query::stop::{self, is_restoring};
-use crate::query::volumes::{SlotState, released};
+use crate::query::volumes::{SlotState, migrate};
 use crate::query::{binds, devices};
-use crate::state::{Change, Phase, View, Volume, VolumeMove};
+use crate::state::{Change, Phase, View, VolumeMove};
 use crate::write::tenancy::tasks::evict;
 use crate::write::volumes;
 use crate::write::volumes::moves::group::{Mounted, Occupant, User, planned};
-use crate::write::volumes::moves::{can_check, is_supported, turns};
+use crate::write::volumes::moves::{is_supported, turns};
 
 /// A move that ends may call for another, which must hold its tasks before this pass places them.
 const ROUNDS_MAX: usize = 4;
@@ -39,7 +39,7 @@ impl Pass<'_> {
     /// Records where the dirty slots have their volumes, before their tasks are reaped.
     /// `has_news` says whether a node or a record has changed.
     pub(super) fn volumes(&mut self, services: &BTreeSet<Id<Service>>, has_news: bool) {
-        self.step(|view, _, _| released::migrate(view));
+        self.step(|view, _, _| migrate::migrate(view));
         let warnings = volumes::restored::reconcile(&self.draft.view(), &self.dirty.slots);
         self.step(|_, _, _| warnings);
         let (view, mut slots) = (self.draft.view(), self.dirty.slots.clone());
@@ -157,8 +157,7 @@ pub(crate) fn must_change_node(view: &View, task: &Task, node: Id<Node>) -> bool
     let want = Want::new(view, spec, task, &task.ports);
     let suits = |it: &Node| want.suits(it) && devices::missing(it, want.devices).is_none();
     let is_excluded = !want.constraints.iter().all(|it| it.holds(node));
-    view.can_store_kind::<Volume>()
-        && (is_excluded || (is_ready(node) && !suits(node)))
+    (is_excluded || (is_ready(node) && !suits(node)))
         && view.nodes().any(|it| suits(it) && is_supported(view, it.id))
 }
 
@@ -242,17 +241,11 @@ fn destination_beside(
     nodes.sort_unstable();
     let mut reasons = Vec::new();
     for (occupant, _, node) in nodes {
-        let gives_way = match occupant {
-            Occupant::Nothing => true,
-            Occupant::Leftover => view.can_store_kind::<Volume>(),
-            Occupant::Unused => can_check(view, node),
-            Occupant::Used => false,
-        };
+        let gives_way = occupant != Occupant::Used;
         let next = VolumeMove { to: Some(node), ..moving.clone() };
         let is_rival = |it: &&VolumeMove| it.conflicts_with(&next) && it.key() != moving.key();
         let reason = match obstacle(view, moving, node) {
             Some(reason) => format!("cannot run {reason}"),
-            None if !is_supported(view, node) => "needs an upgrade".to_owned(),
             None if !gives_way => "has other data of that name".to_owned(),
             None if failed.contains(&node) => "has failed the last attempt".to_owned(),
             None if rivals.iter().any(is_rival) => "is in another move".to_owned(),
@@ -280,7 +273,7 @@ pub(crate) fn impasse(view: &View, moving: &VolumeMove) -> Option<String> {
 
 /// The next step of a move that has a destination.
 fn advance(view: &View, moving: &VolumeMove, mounted: &mut Mounted) -> Vec<Change> {
-    let is_active = |node: &Node| node.spec.availability == Availability::Active;
+    let is_active = |node: &Node| node.spec.availability == Availability::Active && !node.is_held();
     let is_unavailable = |node| view.is_lost(node) || !view.node(node).is_some_and(is_active);
     let mut is_taken = |node| {
         mounted.has(view, &moving.volumes, node)

@@ -9,7 +9,7 @@
 //! | an active node no longer meets the constraints of a task's service | the task: REJECTED |
 //! | an active node has less than its tasks reserve, or can't hold as many | the newest of those that do not fit: REJECTED |
 //! | an active node lost generic resources that a task was given | the task: REJECTED |
-//! | a node is paused, unknown or disconnected | none |
+//! | a node is paused, unknown, disconnected or [held](crate::query::held) | none |
 //! | a node came back, or accepts tasks again | none here: pending tasks are retried in every pass |
 //!
 //! The service's current constraints apply, not those that the task was created with. A task that
@@ -45,7 +45,7 @@ pub(crate) fn reconcile(view: &View, id: Id<Node>, now: Time) -> Vec<Change> {
         changes.extend(crate::query::orphans::note(view, id, orphans(view, id)));
         let placed = orphans(view, id);
         changes.extend(placed.map(|task| status(task, TaskState::Orphaned, LONG_DOWN)));
-    } else if node.spec.availability == Availability::Active {
+    } else if node.spec.availability == Availability::Active && !node.is_held() {
         let unfit = misfits(view, node);
         changes.extend(unfit.into_iter().map(|task| status(task, TaskState::Rejected, UNFIT)));
     }

@@ -54,8 +54,9 @@ impl Pass<'_> {
     fn tasks(&mut self, given: &Dirty) -> BTreeSet<Id<Service>> {
         let mut services = self.services();
         let nodes = self.nodes();
-        self.level(&nodes);
         self.volumes(&services, !(nodes.is_empty() && given.records.is_empty()));
+        // After the volumes, whose conversion reads the stored level.
+        self.level();
         self.slots();
         if given.has_calendar(self.stored) {
             self.step(|view, now, _| schedule::rewind(view, now));

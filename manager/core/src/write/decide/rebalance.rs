@@ -24,6 +24,7 @@ use super::candidate::Candidates;
 use super::filter::Want;
 use super::rank::{FAILURES_WINDOW, Ranking, field};
 use super::restart;
+use crate::query::held;
 use crate::query::mounts::has_volumes;
 use crate::query::outdated::Outdated;
 use crate::query::tasks::may_run;
@@ -76,7 +77,7 @@ fn may_move(view: &View, service: &Service) -> bool {
         && !has_volumes(&service.spec)
         // A cheap test for an even spread, before the tasks are scanned.
         && view.spread_of(service.id).any(|(_, count)| count > 1)
-        && is_settled(view, service)
+        && !held::has_task_of(view, service) && is_settled(view, service)
         && super::disconnect::staying(view, service).next().is_none()
 }
 

@@ -18,6 +18,7 @@ use skep_api::{
 
 use super::update::{Next, STEP_SLOTS_MAX, UpdateReason, UpdateWait};
 use super::{global, order_fallback, restart};
+use crate::query::held;
 use crate::query::node_labels::LabelReads;
 use crate::query::nodes::is_ready;
 use crate::query::outdated::Outdated;
@@ -173,7 +174,7 @@ impl<'a> Refresh<'a> {
             let busy =
                 busy.filter(|(task, until)| is_member(task) && until.is_none_or(|at| at > now));
             let free = self.stale.iter().filter(|old| is_member(old) && self.is_free(old));
-            let free = free.filter(|old| !self.lacks_label(old));
+            let free = free.filter(|old| !self.lacks_label(old) && !held::has(self.view, old));
             due.extend(free.take(parallelism.saturating_sub(busy.count())));
         }
         due

@@ -49,7 +49,7 @@ use crate::query::outdated::Outdated;
 use crate::query::rollout::{self, unplaced};
 use crate::query::tasks::{Fate, fate, is_finished, is_restarted, may_run};
 use crate::query::updates::{predecessor, prepares_first, stops_first};
-use crate::query::{owned_slot, targets};
+use crate::query::{held, owned_slot, targets};
 use crate::state::{Change, Making, Rollout, View, held_until};
 
 /// How long a new task waits for the one before it to stop, as in Swarm.
@@ -197,7 +197,9 @@ pub(crate) fn is_bare(view: &View, (service, slot): SlotKey, now: Time) -> bool 
 }
 
 fn stops(view: &View, task: &Task) -> bool {
-    !task.is_wanted() && may_run(view, task)
+    // A held node never confirms the stop, and only a volume is a reason to wait in vain.
+    let is_released = held::has(view, task) && !held::keeps(view, task);
+    !task.is_wanted() && may_run(view, task) && !is_released
 }
 
 /// Whether a wanted task ended or its node is unavailable. One that ended while held counts only

@@ -5,10 +5,11 @@
 //! | a worker is promoted | its certificate role changes immediately: it needs that to join the Raft group |
 //! | a demoted manager is still a Raft member | none: the leader removes it from the group first ([`unseated`]) |
 //! | a demoted manager is not a Raft member | its certificate role becomes worker |
+//! | ... because of a restore or `--force-new-cluster`, and is [held](crate::query::held) | it is also down |
 
-use skep_api::{Id, Node, NodeRole, RaftSeat};
+use skep_api::{Id, Node, NodeRole, NodeState, RaftSeat};
 
-use crate::state::{Change, Object, View};
+use crate::state::{Change, Object, StoreSurvey, View};
 
 /// Reconciles a node's role.
 pub(super) fn reconcile(view: &View, node: Id<Node>) -> Vec<Change> {
@@ -18,7 +19,13 @@ pub(super) fn reconcile(view: &View, node: Id<Node>) -> Vec<Change> {
         (NodeRole::Worker, NodeRole::Manager) if node.seat.is_none() => NodeRole::Worker,
         _ => return Vec::new(),
     };
-    vec![Change::Update(Object::Node(Node { role, ..node.clone() }))]
+    let mut next = Node { role, ..node.clone() };
+    let is_recovered = StoreSurvey::current(view).is_some_and(|it| it.nodes.contains(&node.id));
+    if role == NodeRole::Worker && node.is_held() && is_recovered {
+        next.status.state = NodeState::Down;
+        next.status.message = "the swarm was recovered without this manager".to_owned();
+    }
+    vec![Change::Update(Object::Node(next))]
 }
 
 /// The Raft members to remove because their nodes were demoted.

@@ -22,6 +22,7 @@ use skep_api::{
 };
 
 use super::autoscale;
+use crate::query::held;
 use crate::state::{Change, View};
 
 /// The open connections and requests per task above which another task is needed, unless the
@@ -55,8 +56,7 @@ pub fn demand(view: &View, service: Id<Service>, open: u64, now: Time) -> Option
     }
     let is_http = service.workload.as_ref().is_some_and(|w| w.kind.takes_requests());
     let kept = recorded.tasks.saturating_sub(u64::from(is_http));
-    let change = set_demand(service, needed.max(kept));
-    view.can_store(&change).then_some(change)
+    Some(set_demand(service, needed.max(kept)))
 }
 
 /// Puts services to sleep.
@@ -91,6 +91,7 @@ pub(super) fn reports_due_at(view: &View) -> Time {
     let return_max = |node| view.heartbeat_period(node).saturating_mul(RETURN_PERIODS);
     let deadlines = view.nodes().filter_map(|node| match node.status.state {
         NodeState::Down => None,
+        _ if node.is_held() => None,
         NodeState::Ready => Some(node.status.since.after(silence_max(view))),
         // A new leader writes every node that it waits for.
         NodeState::Unknown | NodeState::Disconnected => {
@@ -102,8 +103,8 @@ pub(super) fn reports_due_at(view: &View) -> Time {
 
 /// When a service scales to zero, unless it has load before then. `None` if it sleeps or must not.
 fn sleeps_at(view: &View, service: &Service) -> Option<Time> {
-    // No service sleeps until all managers can store its demand.
-    if !view.can_store(&set_demand(service, 0)) {
+    // A held node reports no load.
+    if held::has_task_of(view, service) {
         return None;
     }
     let settings = view.service_settings(service);

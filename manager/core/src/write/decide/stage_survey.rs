@@ -23,6 +23,7 @@ use skep_api::{
 use super::scale_to_zero;
 use super::update_progress::UpdatePolicy;
 use crate::query::constraint::Constraint;
+use crate::query::held;
 use crate::query::mounts::has_volumes;
 use crate::query::nodes::{is_meant_for, is_ready};
 use crate::query::outdated::Outdated;
@@ -88,7 +89,9 @@ struct Row<'a> {
 
 impl Row<'_> {
     fn state(&self) -> NodeState {
-        self.node.map_or(NodeState::Ready, |node| node.status.state)
+        // A stage must not wait for a held node to reconnect.
+        let state = |node: &Node| if node.is_held() { NodeState::Down } else { node.status.state };
+        self.node.map_or(NodeState::Ready, state)
     }
 
     fn matches(&self, constraint: &Constraint<'_>) -> bool {
@@ -147,7 +150,9 @@ impl<'a> Surveyor<'a, '_> {
         let is_replica = row.slot.node().is_none();
         let is_deferred = !row.has_run && guard::is_deferred(self.view, self.service.id, row.slot);
         if row.state() == NodeState::Down || is_deferred {
-            if !is_replica || row.live.is_none_or(|task| stays(self.view, task)) {
+            if !is_replica
+                || row.live.is_none_or(|task| stays(self.view, task) || held::has(self.view, task))
+            {
                 survey.offline += u64::from(is_member && is_sound);
                 return;
             }
@@ -279,14 +284,16 @@ impl<'a> Surveyor<'a, '_> {
         let has_new = live.is_some() || failure.is_some() || ends_with_new;
         let node = node.or_else(|| view.node(live.or(old).or(newest)?.node?));
         let is_free = match (old, slot) {
-            (Some(old), _) => live.is_none() && !stays(view, old),
+            (Some(old), _) => live.is_none() && !stays(view, old) && !held::has(view, old),
             (None, Slot::Node(_)) => !has_new,
             (None, Slot::Number(_)) => {
                 !has_new && newest.is_some_and(|task| !is_restarted(view, task, now))
             }
         };
         let takes_tasks = |node: &Node| {
-            node.status.state != NodeState::Down && node.spec.availability == Availability::Active
+            node.status.state != NodeState::Down
+                && node.spec.availability == Availability::Active
+                && !node.is_held()
         };
         let completed = new.clone().filter(|task| task.status.state == TaskState::Complete);
         let hold = is_free.then(|| targets::hold(view, self.service, slot)).flatten();

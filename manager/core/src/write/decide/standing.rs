@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 
 use skep_api::{
     Availability, Id, IdGen, Node, NodeRuns, NodeState, Origin, RunState, ScheduleStatus, Service,
-    Slot, Task, Time, capability,
+    Slot, Task, Time,
 };
 
 use super::followed::WAIT_MAX;
@@ -63,9 +63,7 @@ pub(super) fn reconcile(
     ids: &mut IdGen,
 ) -> Vec<Change> {
     let slot = Slot::Node(node.id);
-    let node = Some(node).filter(|node| {
-        node.description.has(capability::SCHEDULES) && node.spec.availability != Availability::Drain
-    });
+    let node = Some(node).filter(|node| node.spec.availability != Availability::Drain);
     let open = node.filter(|node| takes_runs(view, service, node));
     let horizon = view.date(now).after(WAIT_MAX);
     let is_current = |task: &Task| {
@@ -105,8 +103,7 @@ pub(super) fn awaits_stop(view: &View, service: &Service, node: &Node) -> bool {
     let is_replaced = |task: &Task| {
         service.job.is_some_and(|job| task.job_iteration < job.iteration) && may_run(view, task)
     };
-    node.description.has(capability::SCHEDULES)
-        && view.tasks_in(service.id, Slot::Node(node.id)).any(is_replaced)
+    view.tasks_in(service.id, Slot::Node(node.id)).any(is_replaced)
 }
 
 /// The date after which the runs in a slot can be its node's, unless managers have work left there.

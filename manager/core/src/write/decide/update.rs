@@ -20,6 +20,7 @@
 //! | the new placement of a global service excludes nodes | see [`super::withdrawal`] |
 //! | no slot is out of date, and the last new task was watched for long enough | COMPLETED, once the version has run: see [`super::proof`] |
 //! | ... but a replica stays on a node that is down | it waits for the node: see [`super::disconnect`] |
+//! | ... or is on a node that is [held](crate::query::held) | it waits for the upgrade |
 //! | paused, completed, or no update | nothing, until the spec is written |
 //!
 //! The reconciler is stateless. Pending work is the slots whose newest task has another spec;
@@ -46,7 +47,7 @@ use super::{disconnect, global, order_fallback, prefetch, proof, restart, stages
 use crate::query::outdated::{Difference, Outdated};
 use crate::query::tasks::{Fate, fate, is_restarted, may_run, stays};
 use crate::query::updates::is_made_by;
-use crate::query::{depends_on, migration, targets};
+use crate::query::{depends_on, held, migration, targets};
 use crate::state::{Change, Key, Making, Object, Rollout, View, new_task};
 
 /// How many slots one step takes at most, if parallelism does not bound it: a pass stays short, and
@@ -174,10 +175,16 @@ pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
 
 /// Why a service's active update or rollback is waiting.
 pub fn waits_for(view: &View, service: &Service, now: Time) -> Option<UpdateWait> {
-    match next(view, service, now) {
-        Next::Wait(wait) => Some(wait),
-        _ => None,
-    }
+    let Next::Wait(wait) = next(view, service, now) else { return None };
+    let awaited = match wait.reason {
+        UpdateReason::Monitor if wait.until.is_none() => {
+            disconnected(view, service, &Outdated::new(view, service))
+        }
+        reason => Some(reason),
+    };
+    let Some(UpdateReason::Tasks { first, .. }) = awaited else { return Some(wait) };
+    let node = view.task(first).filter(|task| held::has(view, task)).and_then(|task| task.node);
+    Some(UpdateWait { reason: node.map_or(wait.reason, UpdateReason::Upgrade), ..wait })
 }
 
 /// Why an active update is waiting.
@@ -199,6 +206,8 @@ pub enum UpdateReason {
         /// The number of other such tasks.
         more: usize,
     },
+    /// For this held node to be upgraded.
+    Upgrade(Id<Node>),
     /// For the delay between two slots to pass.
     Delay,
     /// For the monitoring period after its last task to pass.
@@ -212,6 +221,7 @@ impl fmt::Display for UpdateWait {
             UpdateReason::Tasks { first, more } => {
                 write!(f, "waiting for task {first} and {more} more to run")
             }
+            UpdateReason::Upgrade(node) => write!(f, "waiting for node {node} to be upgraded"),
             UpdateReason::Delay => write!(f, "waiting for the update delay to pass"),
             UpdateReason::Monitor => write!(f, "watching the new tasks for failures"),
         }
@@ -387,7 +397,11 @@ pub(super) fn disconnected(
             && !stays(view, task)
             && targets::awaits_migration(view, service, task.slot)
     });
-    let mut tasks = disconnect::staying(view, service)
+    let all = held::has_task_of(view, service).then(|| view.tasks_of(service.id));
+    let on_held =
+        all.into_iter().flatten().filter(|task| task.is_wanted() && held::has(view, task));
+    let mut tasks = on_held
+        .chain(disconnect::staying(view, service))
         .chain(unmigrated)
         .filter(|task| outdated.is_outdated(task));
     Some(UpdateReason::Tasks { first: tasks.next()?.id, more: tasks.count() })
@@ -453,7 +467,8 @@ fn is_work(view: &View, service: &Service, outdated: &Outdated<'_>, slot: Slot, 
     let mut tasks = view.tasks_in(service.id, slot);
     let mut wanted = tasks.clone().filter(|task| task.is_wanted()).peekable();
     let needs = if wanted.peek().is_some() {
-        wanted.all(|task| outdated.is_outdated(task) && !stays(view, task))
+        wanted
+            .all(|task| outdated.is_outdated(task) && !stays(view, task) && !held::has(view, task))
     } else {
         view.newest_in(service.id, slot).is_some_and(|newest| {
             newest.desired < TaskState::Remove

@@ -31,7 +31,7 @@ pub struct JoinRequest {
     secret: SecretBytes,
     /// The role, if the secret is that of a role's token.
     pub role: Option<NodeRole>,
-    /// The digest of its public key. `None` from released nodes, which have a new key for each attempt.
+    /// The digest of its public key. Without it, each attempt is a new join.
     pub key: Option<Digest>,
     /// Its host name.
     pub hostname: String,
@@ -56,10 +56,9 @@ impl Join {
 
     /// Creates its node if there is none, and restarts the time that the node has to connect.
     pub(super) fn connect(&self, view: &View, id: Id<Node>) -> Vec<Change> {
-        let record =
-            Some(self.put(view, id, JoinState::Connecting)).filter(|it| view.can_store(it));
+        let record = self.put(view, id, JoinState::Connecting);
         let node = view.node(id).is_none().then(|| new_node(id, self.spec.clone()));
-        record.into_iter().chain(node).collect()
+        [record].into_iter().chain(node).collect()
     }
 }
 
@@ -129,8 +128,8 @@ pub fn request_join(
         Some(JoinState::Waiting) => refuse(unapproved(id, "waits for approval")),
         Some(JoinState::Rejected) => refuse(unapproved(id, "was rejected")),
         None if needs_approval && request.key.is_none() => refuse(
-            refused(format!("the join token {name} needs approval, which needs Skep 0.4"))
-                .hint("upgrade this machine, or use a token without approval"),
+            refused(format!("the join token {name} needs approval, and the request has no key"))
+                .hint("use a token without approval"),
         ),
         None if needs_approval && Join::uncertified(view, name).count() >= UNCERTIFIED_MAX => {
             refuse(

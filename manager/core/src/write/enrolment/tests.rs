@@ -1,6 +1,5 @@
 use std::time::Duration;
 
-use skep_api::levels::ENROLMENT_LEVEL;
 use skep_api::{Digest, Id, Node, NodeRole, NodeState, Result, Time};
 
 use super::*;
@@ -10,10 +9,7 @@ use crate::{Change, Object};
 /// A swarm with the token `fleet`, which has two uses and lasts for a minute.
 fn swarm_with(edit: impl FnOnce(&mut TokenTerms)) -> Cluster {
     let mut swarm = cluster("node n1");
-    swarm.apply(vec![
-        Change::Level(ENROLMENT_LEVEL),
-        Change::Create(Object::Authority(authority())),
-    ]);
+    swarm.apply(vec![Change::Create(Object::Authority(authority()))]);
     let mut terms = TokenTerms {
         labels: [("site".to_owned(), "barn".to_owned())].into(),
         expires_at: Some(swarm.now.after(Duration::from_secs(60))),
@@ -145,8 +141,6 @@ fn invalid_tokens_are_refused() {
         let error = create_token(&view, name, terms, secret(8)).unwrap_err();
         assert!(error.message.contains(reason), "{error}");
     }
-    let early = create_token(&cluster("").view(), "new", TokenTerms::default(), secret(8));
-    assert!(early.unwrap_err().message.contains("feature level 7"));
 }
 
 #[test]

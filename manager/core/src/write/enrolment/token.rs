@@ -1,10 +1,8 @@
 //! Named join tokens. They have the format of a role's token, and always create workers.
 
-use skep_api::levels::ENROLMENT_LEVEL;
 use skep_api::membership::JoinToken;
 use skep_api::{Digest, Error, ErrorKind, NodeSpec, Result, SecretBytes, Time, excerpt};
 
-use crate::query::capabilities::check_level;
 use crate::state::{Change, Join, NamedToken, TokenTerms, View, check_heartbeat, refused};
 use crate::write::admit::name;
 
@@ -71,7 +69,6 @@ pub fn create_token(
     terms: TokenTerms,
     secret: SecretBytes,
 ) -> Result<(Vec<Change>, JoinToken)> {
-    check_level(view, "a named join token", ENROLMENT_LEVEL)?;
     name::check_dns(name)?;
     check_terms(&terms)?;
     if view.get::<NamedToken>(name).is_some() {

@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use skep_api::{Error, Result, STACK_LABEL, Tenant, Time};
 
-use super::check_level;
 use crate::state::{Change, StackExpiry, View};
 use crate::write::admit::admit_remove_stack;
 use crate::write::tenancy::admit_remove_tenant;
@@ -127,7 +126,6 @@ pub fn admit_stack_expiry(
     let Some(at) = expiry(expires, date)? else {
         return Ok(view.remove_record::<StackExpiry>(stack));
     };
-    check_level(view, "the expiry of a stack")?;
     if at <= date {
         return Err(Error::invalid(format!("expires: `{expires}` is not in the future"))
             .hint("use `skep stack rm` to remove a stack now"));

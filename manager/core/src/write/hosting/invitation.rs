@@ -17,9 +17,8 @@ use skep_api::{
     excerpt, map_of,
 };
 
-use super::check_level;
+use super::DELETE_AFTER;
 use crate::query::tenancy::allowed::allows_node;
-use crate::state::levels::DELETE_AFTER;
 use crate::state::{
     Change, Invitation, Key, Loan, Starter, TenantTemplate, View, name_some, refused,
 };
@@ -69,7 +68,6 @@ impl Invitation {
 
     /// Admits it under `name`, until a time or for a duration.
     pub fn admit(&self, view: &View, name: &str, expires: &str, now: Time) -> Result<Change> {
-        check_level(view, "an invitation")?;
         check_spelling(name)?;
         let date = view.date(now);
         check_shared_settings(&self.settings, date)?;

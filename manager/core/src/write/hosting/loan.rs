@@ -16,13 +16,12 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use skep_api::levels::UPSTREAMS_LEVEL;
 use skep_api::{
     CollectMap, Error, Id, Node, OrderBy, RequestBudget, Result, Service, Task, Tenant, Time,
-    Upstream, capability,
+    Upstream,
 };
 
-use crate::state::{Change, Invitation, Loan, LoanUse, View, Visitor, name_some};
+use crate::state::{Change, Invitation, Loan, LoanUse, View, Visitor};
 
 /// The default budget of one visitor.
 const REQUESTS_DEFAULT: u64 = 100;
@@ -35,7 +34,6 @@ impl Loan {
         set: &[String],
         remove: &[String],
     ) -> Result<(Change, Vec<String>)> {
-        crate::query::capabilities::check_level(view, "an upstream", UPSTREAMS_LEVEL)?;
         // Up to 0.6.0, a restore that withdrew an invitation left its loan.
         let stored = view.get::<Invitation>(invitation).and(view.get::<Self>(invitation));
         let mut loan = stored.cloned().unwrap_or_default();
@@ -54,7 +52,7 @@ impl Loan {
         for upstream in &loan.upstreams {
             crate::write::admit::upstreams::check_secret(view, "", upstream)?;
         }
-        Ok((view.put_record(invitation, "", &loan), loan.warnings(view)))
+        Ok((view.put_record(invitation, "", &loan), loan.warnings()))
     }
 
     /// The changes that go with the removal of an invitation.
@@ -191,20 +189,14 @@ impl Loan {
         Ok(())
     }
 
-    fn warnings(&self, view: &View) -> Vec<String> {
+    fn warnings(&self) -> Vec<String> {
         let above = self.budgets().filter(|(_, budget)| budget.each > budget.total);
-        let mut warnings = Vec::from_iter(above.map(|(name, RequestBudget { each, total, .. })| {
+        Vec::from_iter(above.map(|(name, RequestBudget { each, total, .. })| {
             format!(
                 "a visitor's budget of {each} requests to upstream {name} is above the total of \
                  {total}, so one visitor can spend it all; raise `total`"
             )
-        }));
-        let old = view.nodes().filter(|node| !node.description.has(capability::UPSTREAMS));
-        let old = name_some(old.map(|node| node.description.hostname.clone()));
-        warnings.extend(old.filter(|_| !self.upstreams.is_empty()).map(|names| {
-            format!("an earlier release ({names}) serves no upstream, and gets no new task of these visitors")
-        }));
-        warnings
+        }))
     }
 }
 

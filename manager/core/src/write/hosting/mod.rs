@@ -12,7 +12,6 @@ mod update;
 mod visitor;
 
 use skep_api::Result;
-use skep_api::levels::HOSTING_LEVEL;
 
 pub use self::deletion::{Deletion, admit_stack_expiry};
 pub use self::invitation::{VISITOR_NAME_BYTES_MAX, VISITOR_NAME_RULE, check_visitor_name};
@@ -24,14 +23,6 @@ pub use self::update::{InvitationUpdate, LinkChange};
 pub use self::visitor::last_error;
 pub use crate::state::{Invitation, Starter, TenantTemplate};
 pub use crate::state::{Loan, Visitor};
-use crate::state::{View, needs_upgrade};
 
-/// Refuses `feature` while a manager would not understand it.
-pub(crate) fn check_level(view: &View, feature: &str) -> Result<()> {
-    match view.level() {
-        level if level < HOSTING_LEVEL => Err(needs_upgrade(format!(
-            "{feature} needs feature level {HOSTING_LEVEL}, and the swarm has {level}"
-        ))),
-        _ => Ok(()),
-    }
-}
+/// The setting for the time from a tenant's expiry to its deletion.
+pub(crate) const DELETE_AFTER: &str = "delete-after";

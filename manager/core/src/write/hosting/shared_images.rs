@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use skep_api::{CollectMap, Error, Image, Result, Tenant, excerpt};
 
-use super::check_level;
 use crate::state::{Change, SharedImages, View, refused};
 use crate::write::tenant_data::{pinned_digest, tagged};
 
@@ -58,7 +57,6 @@ impl View {
 
 /// Admits that `images` are shared, or no longer are. Services keep the images that they have.
 pub fn admit_share_image(view: &View, images: &[&Image], shared: bool) -> Result<Option<Change>> {
-    check_level(view, "sharing an image")?;
     let entry = |image: &Image| (image.name.clone(), image.id);
     let before = view.shared_images().map(entry).collect_map();
     let mut all = before.clone();

@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 
 use skep_api::{Error, ErrorKind, Provisioner, Result, Role, Time, excerpt};
 
-use super::check_level;
 use super::invitation::check_name_is_available;
 use crate::state::{Change, Invitation, TenantTemplate, View, refused};
 use crate::write::tenancy::TenantRequest;
@@ -38,7 +37,6 @@ impl TenantTemplate {
         settings: BTreeMap<String, String>,
         now: Time,
     ) -> Result<Change> {
-        check_level(view, "a tenant template")?;
         check_spelling(name)?;
         check_shared_settings(&settings, view.date(now))?;
         if view.all::<Self>().filter(|(other, _)| *other != name).count() >= TEMPLATES_MAX {
@@ -63,7 +61,6 @@ impl TenantTemplate {
 
 /// Checks a new provisioner's credential.
 pub(crate) fn check_provisioner(view: &View, provisioner: &Provisioner, role: Role) -> Result<()> {
-    check_level(view, "the provisioner role")?;
     if role != Role::Viewer {
         return Err(Error::invalid(format!("a provisioner cannot also have the role {role}")));
     }

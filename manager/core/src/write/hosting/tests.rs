@@ -3,10 +3,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use skep_api::levels::HOSTING_LEVEL;
 use skep_api::{
-    AccessSpec, Bytes, Digest, ImageInfo, Provisioner, Quota, Role, SwarmSettings, Tenant, Time,
-    WorkloadKind,
+    Bytes, Digest, ImageInfo, Provisioner, Quota, SwarmSettings, Tenant, Time, WorkloadKind,
 };
 
 use super::*;
@@ -14,17 +12,14 @@ use crate::state::{SharedImages, StackExpiry};
 use crate::tests::{Cluster, cluster, service_spec};
 use crate::write::calendar::{SwarmClock, admit_accept_time, follow};
 use crate::{
-    Change, Entry, StackRequest, Store, TenantRequest, admit_create_access, admit_owner,
-    admit_put_image, admit_put_tenants, admit_remove_image, admit_remove_stack, admit_stack,
-    admit_tenant_defaults,
+    Change, Entry, StackRequest, Store, TenantRequest, admit_owner, admit_put_image,
+    admit_put_tenants, admit_remove_image, admit_remove_stack, admit_stack, admit_tenant_defaults,
 };
 
 const HOUR: i64 = 3600;
 
 fn swarm() -> Cluster {
-    let mut swarm = cluster("wait 1800000000\nnode n1");
-    swarm.apply(vec![Change::Level(HOSTING_LEVEL)]);
-    swarm
+    cluster("wait 1800000000\nnode n1")
 }
 
 fn settings(text: &str) -> BTreeMap<String, String> {
@@ -118,39 +113,6 @@ fn the_stored_forms_are_stable() {
     let fields = r#""template":"class","delete_after_ms":9,"expiry_set_at_ns":5}"#;
     let tenant: Tenant = serde_json::from_str(&format!("{{{fields}")).unwrap();
     assert!(serde_json::to_string(&tenant).unwrap().ends_with(fields));
-}
-
-#[test]
-fn nothing_new_is_stored_while_a_released_manager_remains() {
-    let mut old = cluster("node n1");
-    old.apply(vec![Change::Level(HOSTING_LEVEL - 1)]);
-    let view = old.view();
-    let provisioner = AccessSpec {
-        name: "portal".to_owned(),
-        role: Role::Viewer,
-        stack: Some(Provisioner::new(Vec::new()).stack()),
-        proof: Digest([2; 32]),
-        expires_at: None,
-    };
-    for result in [
-        put(&mut old, "ann", "delete-after=1h"),
-        template(&mut old, "class", ""),
-        invite(&mut old, &Invitation::new(Digest([1; 32]), 1)),
-        admit_tenant_defaults(&view, &settings("delete-after=1h"), old.now).map(drop),
-        admit_stack_expiry(&view, "pr", "1h", old.now).map(drop),
-        admit_share_image(&view, &[], true).map(drop),
-        admit_create_access(&view, provisioner.clone(), old.now, &mut old.ids).map(drop),
-    ] {
-        assert!(result.unwrap_err().message.contains("needs feature level 6"));
-    }
-
-    let mut new = swarm();
-    template(&mut new, "class", "").unwrap();
-    put(&mut new, "ann", "delete-after=1h").unwrap();
-    put(&mut new, "bob", "template=class").unwrap();
-    let access = admit_create_access(&new.view(), provisioner, new.now, &mut new.ids).unwrap();
-    new.apply(access.changes);
-    assert!(new.entries.iter().rev().take(4).all(|entry| entry.level() == HOSTING_LEVEL));
 }
 
 #[test]
@@ -349,11 +311,10 @@ fn an_expiry_spares_a_renewed_stack_and_a_later_one_of_the_same_name() {
 }
 
 #[test]
-fn a_waiver_of_confinement_has_a_stable_form_and_needs_its_level() {
+fn a_waiver_of_confinement_has_a_stable_form() {
     let golden = include_str!("../../../../../tests/golden/level-11.tenant-policy.json");
     let mut tenant = skep_api::Tenant::new("1".to_owned(), "ann");
     tenant.set("require", "").unwrap();
     assert_eq!(format!("{}\n", serde_json::to_string(&tenant.policy).unwrap()), golden);
     assert_eq!(tenant.policy, serde_json::from_str(golden).unwrap());
-    assert_eq!(crate::Store::new().view().put_record("ann", "ann", &tenant).level(), 11);
 }

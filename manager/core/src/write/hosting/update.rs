@@ -10,12 +10,10 @@
 
 use std::time::Duration;
 
-use skep_api::levels::LINKS_LEVEL;
 use skep_api::{Digest, Error, IdGen, Result, Tenant, Time, excerpt, parse_long_duration};
 
 use super::invitation::link_expiry;
 use super::loan::visitors_of;
-use crate::query::capabilities::check_level;
 use crate::state::{Change, Invitation, Loan, View};
 use crate::write::tenancy::lifecycle::expiry;
 use crate::write::tenancy::{TenantRequest, admit_put_tenants};
@@ -50,7 +48,6 @@ pub struct InvitationUpdate {
 impl InvitationUpdate {
     /// The invitation `name` as it would be afterwards.
     pub fn applied_to(&self, view: &View, name: &str, now: Time) -> Result<Invitation> {
-        check_level(view, "changing an invitation's link, uses or times", LINKS_LEVEL)?;
         let (mut next, date) = (Invitation::named(view, name)?.clone(), view.date(now));
         match self.link {
             LinkChange::Keep => {}

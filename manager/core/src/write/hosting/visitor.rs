@@ -11,10 +11,10 @@ use crate::state::{Change, Invitation, View, Visitor};
 use crate::write::revision::Version;
 
 impl Visitor {
-    /// Records that `tenant` accepted the invitation `name`, if the swarm can store that.
+    /// Records that `tenant` accepted the invitation `name`.
     pub fn admit(view: &View, tenant: &str, (name, of): (&str, &Invitation)) -> Option<Change> {
         let visitor = Self { invitation: name.to_owned(), proof: of.identity(), shared: [].into() };
-        Some(view.put_record(tenant, tenant, &visitor)).filter(|change| view.can_store(change))
+        Some(view.put_record(tenant, tenant, &visitor))
     }
 
     /// Whether other visitors may remix `service`.
@@ -81,9 +81,7 @@ mod tests {
 
     use super::*;
     use crate::tests::{Cluster, cluster, service_spec};
-    use crate::{
-        FEATURE_LEVEL, TenantRequest, admit_create_service, admit_owner, admit_put_tenants,
-    };
+    use crate::{TenantRequest, admit_create_service, admit_owner, admit_put_tenants};
 
     fn put(swarm: &mut Cluster, name: &str, suspended: Option<bool>) {
         let request = TenantRequest { name: name.to_owned(), suspended, ..Default::default() };
@@ -94,7 +92,6 @@ mod tests {
     #[test]
     fn only_visitors_of_the_same_invitation_find_a_project_and_only_while_it_is_shared() {
         let mut swarm = cluster("node n1");
-        swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
         for (name, proof) in [("ann", 1), ("bob", 1), ("eve", 2), ("joe", 0)] {
             put(&mut swarm, name, None);
             let invitation = Invitation::new(Digest([proof; 32]), 9);
@@ -122,17 +119,11 @@ mod tests {
     }
 
     #[test]
-    fn the_stored_form_is_stable_and_needs_its_level() {
+    fn the_stored_form_is_stable() {
         let shared = ["0000000000000000000000007".to_owned()].into();
         let visitor = Visitor { invitation: "demo".to_owned(), proof: Digest([1; 32]), shared };
         let golden = include_str!("../../../../../tests/golden/level-8.visitor.json");
         assert_eq!(format!("{}\n", serde_json::to_string(&visitor).unwrap()), golden);
         assert_eq!(serde_json::from_str::<Visitor>(golden).unwrap(), visitor);
-        let mut swarm = cluster("node n1");
-        swarm.apply(vec![Change::Level(7)]);
-        assert_eq!(
-            Visitor::admit(&swarm.view(), "ann", ("demo", &Invitation::new(visitor.proof, 1))),
-            None
-        );
     }
 }

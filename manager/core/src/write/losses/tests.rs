@@ -4,7 +4,7 @@ use super::*;
 use crate::state::{BackupSettings, NodeFaults};
 use crate::tests::{Cluster, cluster, service_spec};
 use crate::write::backup::restore::{RestoredData, plan_removals};
-use crate::{Content, FEATURE_LEVEL, Prune, ServiceWrite, admit_stack, admit_update_service};
+use crate::{Content, Prune, ServiceWrite, admit_stack, admit_update_service};
 
 /// Each service is a name and its settings. The volume `blobs` becomes the default one for blobs, and
 /// `NAME-unsaved` is the volume `NAME`, opted out of backups.
@@ -43,7 +43,6 @@ fn request(services: &[&str], prune: Prune) -> StackRequest {
 
 fn deployed(services: &[&str]) -> Cluster {
     let mut swarm = cluster("node n1");
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     let settings = BackupSettings { enabled: true, ..Default::default() };
     swarm.apply(vec![swarm.view().put_record("swarm", "", &settings)]);
     let admitted = admit_stack(&swarm.view(), request(services, Prune::Keep), &mut swarm.ids);

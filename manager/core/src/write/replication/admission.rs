@@ -2,7 +2,6 @@
 //!
 //! | write | refused if |
 //! |---|---|
-//! | a service that adds `replicated`, or the swarm's default | the feature level is below 6 |
 //! | a service that asks for a new replicated store, or the swarm's default | fewer than three nodes can hold copies |
 //! | a service, tenant, setting or node | it makes a tenant's policy exclude a node that holds copies |
 //!
@@ -10,16 +9,13 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::levels::REPLICATION_LEVEL;
-use skep_api::{
-    Error, Id, Node, Result, Service, StoreScope, StoreSpec, SwarmSettings, Tenant, capability,
-};
+use skep_api::{Error, Id, Node, Result, Service, StoreScope, StoreSpec, SwarmSettings, Tenant};
 
 use super::conversion::is_replicated_when_new;
 use super::members::{LABEL, is_labelled, nominees, replicating_tenants, usable_nominees};
 use super::{MEMBERS_MIN, members};
 use crate::query::tenancy::allowed::allows_node;
-use crate::state::{Change, Object, Trial, View, needs_upgrade, refused};
+use crate::state::{Change, Object, Trial, View, refused};
 use crate::write::stores::StoreName;
 
 /// The names of the interfaces that use stores contain one of these.
@@ -40,7 +36,7 @@ pub fn admit_replication(view: &View, changes: &[Change]) -> Result<()> {
     }
     let after = trial.view();
     if after.swarm_settings().replicate_stores && !view.swarm_settings().replicate_stores {
-        check_level(view).and_then(|()| check_nodes(&after))?;
+        check_nodes(&after)?;
     }
     for object in written {
         if let Object::Service(service) = object {
@@ -82,9 +78,6 @@ fn check_service(before: &View, after: &View, service: &Service) -> Result<()> {
             error.message = format!("store {name}: {}", error.message);
             error
         };
-        if settings.stores.get(label).is_some_and(|spec| spec.replicated.is_some()) {
-            check_level(after).map_err(about)?;
-        }
         let asked_before = old.is_some_and(|old| asks_for_copies(before, old, &name));
         if asks_for_copies(after, service, &name) && !asked_before {
             check_nodes(after).map_err(about)?;
@@ -115,15 +108,6 @@ fn uses_stores(service: &Service) -> bool {
     needs.any(|need| STORE_INTERFACES.iter().any(|part| need.contains(part)))
 }
 
-fn check_level(view: &View) -> Result<()> {
-    match view.level() {
-        REPLICATION_LEVEL.. => Ok(()),
-        level => Err(needs_upgrade(format!(
-            "replicated stores need feature level {REPLICATION_LEVEL}, and the swarm has {level}"
-        ))),
-    }
-}
-
 /// Fails unless enough nodes can hold copies.
 pub(super) fn check_nodes(view: &View) -> Result<()> {
     let usable = usable_nominees(view);
@@ -139,11 +123,7 @@ pub(super) fn check_nodes(view: &View) -> Result<()> {
     };
     let mut message = format!("replication needs {MEMBERS_MIN} nodes, and the swarm has {kind}");
     for node in nominees.iter().filter(|node| usable.iter().all(|other| other.id != node.id)) {
-        let why = match node.description.has(capability::REPLICATED_STORES) {
-            true => "is not ready",
-            false => "runs an older release",
-        };
-        message += &format!("; {} {why}", node.description.hostname);
+        message += &format!("; {} is not ready", node.description.hostname);
     }
     Err(refused(message).hint(format!(
         "have three managers, or run `skep node update --label-add {LABEL}=true` on three nodes; \
@@ -178,7 +158,6 @@ fn check_policies(before: &View, after: &View) -> Result<()> {
 /// The members and nominees that the tenant's policy does not allow.
 pub(super) fn excluded<'a>(view: &'a View, tenant: &'a Tenant) -> impl Iterator<Item = &'a Node> {
     let mut nodes = nominees(view);
-    nodes.retain(|node| node.description.has(capability::REPLICATED_STORES));
     nodes.extend(members(view).filter_map(|node| view.node(node)));
     nodes.into_iter().filter(|node| !allows_node(tenant, node))
 }

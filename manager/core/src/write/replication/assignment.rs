@@ -1,10 +1,9 @@
 //! What a node is told about the group.
 
-use skep_api::{Id, Node, StoreGroup, StoreGroupTable, StoreHome, StoreTable, capability};
+use skep_api::{Id, Node, StoreGroup, StoreGroupTable, StoreHome, StoreTable};
 
 use super::{group, is_survey_pending};
 use crate::state::View;
-use crate::write::released;
 
 /// Adds the group to the `table` of `node`, and returns the nodes that it must be able to reach.
 /// `hosted` computes the table of a home.
@@ -14,19 +13,15 @@ pub(crate) fn assign_group(
     table: &mut StoreTable,
     hosted: impl FnOnce(StoreHome) -> StoreTable,
 ) -> Vec<Id<Node>> {
-    let locations = table.locations.values_mut().flat_map(|labels| labels.values_mut());
-    let mut used: Vec<_> = locations.filter(|location| location.record.is_replicated()).collect();
-    if !view.node(node).is_some_and(|node| node.description.has(capability::REPLICATED_STORES)) {
-        used.iter_mut().for_each(|location| released::point_at_leader(view, location));
-        return Vec::new();
-    }
+    let mut locations = table.locations.values().flat_map(|labels| labels.values());
+    let is_used = locations.any(|location| location.record.is_replicated());
     let Some(group) = group(view) else { return Vec::new() };
     let is_member = group.members.contains(&node);
     let (assigned, stores) = if is_member {
         let mut stores = hosted(StoreHome::Group);
         stores.wants_report = is_survey_pending(view);
         (group.clone(), stores)
-    } else if used.is_empty() && !group.retired.contains_key(&node) {
+    } else if !is_used && !group.retired.contains_key(&node) {
         return Vec::new();
     } else {
         // Without the leader, so that an election changes only the members' assignments.

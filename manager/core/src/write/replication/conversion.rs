@@ -8,10 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::levels::REPLICATION_LEVEL;
-use skep_api::{
-    Error, ErrorKind, Id, Node, Result, Service, StoreHome, StoreRecord, Task, capability,
-};
+use skep_api::{Error, ErrorKind, Id, Node, Result, Service, StoreHome, StoreRecord};
 use skep_data_core::conversion::Wanted;
 
 use super::admission::{check_nodes, check_tenant};
@@ -96,7 +93,6 @@ pub fn due_conversions(view: &View) -> Vec<(StoreName, StoreHome)> {
 /// Why a store on a single node cannot move into the group now.
 pub(super) fn obstacle(view: &View, name: &StoreName, record: StoreRecord) -> Option<String> {
     let tenant = view.tenant_of_stack(name.stack());
-    let can_send = |node: &Node| node.description.has(capability::STORE_CATALOG);
     if let Some(error) = tenant.and_then(|tenant| check_tenant(view, tenant).err()) {
         Some(error.message)
     } else if !is_complete(view) {
@@ -104,18 +100,9 @@ pub(super) fn obstacle(view: &View, name: &StoreName, record: StoreRecord) -> Op
         Some(error.map_or("the group is still adding its members".to_owned(), |e| e.message))
     } else if !is_connected(view, record.home) {
         Some("its home node is not available".to_owned())
-    } else if !view.node(record.home).is_some_and(can_send) {
-        Some("its home node runs an older release".to_owned())
     } else {
         None
     }
-}
-
-/// Whether a task needs a node that finds the group's leader by itself. Older nodes use replicated
-/// stores too, but depend on the managers to follow a change of leader.
-pub(crate) fn requires_replication(view: &View, task: &Task) -> bool {
-    let mut stores = view.task_settings(task).into_iter().flat_map(|it| it.stores.values());
-    stores.any(|store| store.replicated == Some(true))
 }
 
 /// The stores that should be replicated, whether or not they exist or already are.
@@ -146,9 +133,7 @@ pub(super) fn expire_awaited(view: &View) -> impl Iterator<Item = Change> {
 
 pub(super) fn is_replicated_when_new(view: &View, name: &StoreName) -> bool {
     let by_default = view.swarm_settings().replicate_stores;
-    view.level() >= REPLICATION_LEVEL
-        && name.node().is_none()
-        && declared(view, name).unwrap_or(by_default)
+    name.node().is_none() && declared(view, name).unwrap_or(by_default)
 }
 
 /// What the store's services declare. `true` wins, so that no service weakens another's store.

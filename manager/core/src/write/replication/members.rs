@@ -6,10 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::levels::REPLICATION_LEVEL;
-use skep_api::{
-    Id, IdGen, Node, NodeRole, NodeState, Record, StoreGroup, StoreRecord, Tenant, capability,
-};
+use skep_api::{Id, IdGen, Node, NodeRole, NodeState, Record, StoreGroup, StoreRecord, Tenant};
 use skep_data_core::membership::{Swarm, next_group};
 
 use super::conversion::{expire_awaited, wanted_stores};
@@ -23,16 +20,10 @@ pub(super) const LABEL: &str = StoreGroup::NODE_LABEL;
 
 /// The changes that bring the group's record up to date, and the survey that its creation waits for.
 pub fn reconcile_group(view: &View, ids: &mut IdGen) -> Vec<Change> {
-    if view.level() < REPLICATION_LEVEL {
-        return Vec::new();
-    }
     let next =
         next_group(&Observed(view), group(view), ids).filter(|next| Some(next) != group(view));
     let put = next.map(|next| view.put_record(StoreGroup::KEY, "", &next));
-    put.into_iter()
-        .chain(expire_awaited(view))
-        .chain(crate::write::released::excuse_released_nodes(view))
-        .collect()
+    put.into_iter().chain(expire_awaited(view)).collect()
 }
 
 /// Rewrites the group's record together with `changes`, if they give the group its first store or
@@ -94,10 +85,7 @@ impl Swarm for Observed<'_> {
 pub(super) fn usable_nominees(view: &View) -> Vec<&Node> {
     let is_member = |node: &Node| group(view).is_some_and(|group| group.wanted.contains(&node.id));
     let mut nominees = nominees(view);
-    nominees.retain(|node| {
-        node.description.has(capability::REPLICATED_STORES)
-            && (node.status.state == NodeState::Ready || is_member(node))
-    });
+    nominees.retain(|node| node.status.state == NodeState::Ready || is_member(node));
     nominees
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{Id, IdGen, Node, Result, StoreGroup, StoreRecord, capability};
+use skep_api::{Id, IdGen, Node, Result, StoreGroup, StoreRecord};
 use skep_data_core::recovery::{self, Survivor};
 
 use super::members::nominees;
@@ -29,10 +29,8 @@ pub fn choose_survivor(
 /// The ready nodes that may hold a copy. Any node may have been a member before it rejoined, or
 /// before the managers' state was restored; the members and nominees come first.
 pub fn possible_survivors(view: &View) -> BTreeSet<Id<Node>> {
-    let can_hold = |node: &Node| node.description.has(capability::REPLICATED_STORES);
     let others = nominees(view).into_iter().chain(view.nodes()).map(|node| node.id);
-    let can_answer =
-        |node: &Id<Node>| is_connected(view, *node) && view.node(*node).is_some_and(can_hold);
+    let can_answer = |node: &Id<Node>| is_connected(view, *node);
     members(view).chain(others).filter(can_answer).take(SURVIVORS_MAX).collect()
 }
 

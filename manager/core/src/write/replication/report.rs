@@ -1,6 +1,5 @@
 //! The reports of the group's members.
 
-use skep_api::levels::GROUP_FAULTS_LEVEL;
 use skep_api::{Error, ErrorKind, Id, Node, Result, StoreGroup, StoreGroupReport};
 
 use super::members::nominees;
@@ -25,7 +24,7 @@ pub fn admit_report(
     if let Some(leader) = &mut next.leader {
         leader.current.retain(|node| leader.voters.contains(node));
         for faulty in [&mut leader.damaged, &mut leader.full] {
-            faulty.retain(|node| view.level() >= GROUP_FAULTS_LEVEL && next.members.contains(node));
+            faulty.retain(|node| next.members.contains(node));
         }
     }
     // No group has that many, so a member cannot make the record grow.

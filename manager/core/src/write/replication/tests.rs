@@ -17,7 +17,6 @@ const SINGLE: &str = r#"{"default": {"replicated": false}}"#;
 /// A swarm whose nodes run this release, except those named `old...`.
 fn swarm(script: &str) -> Cluster {
     let mut swarm = cluster("");
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     run(&mut swarm, script);
     swarm
 }
@@ -123,7 +122,6 @@ fn a_deploy_needs_three_nodes_and_names_those_that_do_not_count() {
     for (script, reason) in [
         ("node a manager\nnode b\nnode c", "the swarm has 1 manager"),
         ("node a manager\nnode b manager\nnode c manager down", "3 managers; c is not ready"),
-        ("node a manager\nnode b manager\nnode old manager", "old runs an older release"),
         (
             "node a manager\nnode b manager\nnode c manager label.skep.stores=true",
             "1 node labelled skep.stores=true",
@@ -137,9 +135,6 @@ fn a_deploy_needs_three_nodes_and_names_those_that_do_not_count() {
         deploy(&mut swarm, "shop_web", SINGLE).unwrap();
         assert_eq!(group(&swarm.view()), None);
     }
-    let mut released = cluster("node a manager\nnode b manager\nnode c manager");
-    released.apply(vec![Change::Level(5)]);
-    assert!(deploy(&mut released, "shop_web", SINGLE).unwrap_err().message.contains("level 6"));
 }
 
 #[test]

@@ -35,7 +35,6 @@ pub fn admit_build(
         }
         _ => {}
     }
-    changes.retain(|change| view.can_store(change));
     (changes, format!("{name}@{digest}"))
 }
 

@@ -15,7 +15,6 @@
 //! A large rollback takes several Raft entries, and its revision comes last. Its target is therefore
 //! stored beforehand, and a state without a revision that follows counts as that rollback.
 
-use skep_api::levels::OUTCOMES_LEVEL;
 use skep_api::{Error, IdGen, Provenance, Result, RevisionOrigin, Rollback, Service};
 
 use super::outcome::is_rolled_out;
@@ -63,8 +62,7 @@ impl History<'_> {
     /// The provenance of the entry that a rollback to `revision` adds, for a request with `name`.
     pub fn rollback_provenance(&self, revision: &StackRevision, name: &str) -> Provenance {
         let rollback = Rollback { to: revision.id.clone(), unconfirmed: Some(name.to_owned()) };
-        let origin = RevisionOrigin::Rollback(rollback);
-        let origin = (self.view.level() >= OUTCOMES_LEVEL).then_some(origin);
+        let origin = Some(RevisionOrigin::Rollback(rollback));
         let mut provenance =
             Provenance::of_manager(&format!("Roll back to {}", revision.id), origin);
         provenance.commit.clone_from(&revision.provenance.commit);
@@ -87,8 +85,7 @@ impl History<'_> {
 
     /// The changes to commit before a rollback to the revision `id`, for a request with `name`.
     pub fn announce_rollback(mut self, id: &str, name: &str) -> Vec<Change> {
-        let is_stored = self.view.level() >= OUTCOMES_LEVEL;
-        let Some(newest) = self.entries.values_mut().next_back().filter(|_| is_stored) else {
+        let Some(newest) = self.entries.values_mut().next_back() else {
             return Vec::new();
         };
         newest.left_by = Some(Rollback { to: id.to_owned(), unconfirmed: Some(name.to_owned()) });

@@ -9,7 +9,7 @@
 //! | a user's write changes the content | gains an entry in the same request |
 //! | the host resets a stack that a failed save has left at its starter | gains an entry with the same content |
 //! | a service rolls back by itself, or a request is cut short | shows the result, which the next write stores |
-//! | the stack is older than feature level 8 | is [derived](revisions) from its services, until the next write stores it |
+//! | the stack is older than feature level 8 | is [derived](migrate) from its services, until the next write stores it |
 //! | it has more entries than the swarm's limit | loses the oldest, except as many that [worked](outcome), the last that has each live version, and [saves](saves) |
 //! | a new entry displaces one that worked | keeps that as a spare, until the new one is rolled out |
 //! | ... and adds a service, which no update monitors | keeps that until the next entry judges the new one |
@@ -20,6 +20,7 @@ mod built;
 mod choice;
 mod content;
 mod difference;
+mod migrate;
 mod outcome;
 mod pin_to;
 mod rollback;
@@ -29,12 +30,12 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::levels::{OUTCOMES_LEVEL, REVISIONS_LEVEL};
 use skep_api::{CollectMap, Provenance, STACK_LABEL, Service, ServiceSpec, Time};
 
 pub use self::built::{admit_build, keep_own_build};
 pub use self::choice::Choice;
 pub use self::difference::Difference;
+pub use self::migrate::Pruned;
 pub(crate) use self::outcome::clean_up;
 pub use self::pin_to::stack_on;
 pub use self::saves::{Version, retention_rule};
@@ -45,8 +46,6 @@ pub use crate::state::StackRevision;
 use crate::state::{
     Change, ENTRY_BYTES_MAX, Key, Object, RevisionSpec, StackRestore, UndoneDeploy, View,
 };
-use crate::write::released::revisions;
-pub use crate::write::released::revisions::Pruned;
 
 /// The hexadecimal digits of a revision's ID.
 const ID_DIGITS: usize = 12;
@@ -69,11 +68,11 @@ impl<'a> History<'a> {
     pub fn of(view: &'a View, stack: &'a str, pruned: &dyn Fn(&str) -> Pruned) -> Self {
         let mut history = Self::stored(view, stack);
         if history.entries.is_empty() {
-            revisions::derive(&mut history, &pruned(stack));
+            migrate::derive(&mut history, &pruned(stack));
         }
-        let last = members(view, stack).max_by_key(|service| revisions::changed_at(service));
+        let last = members(view, stack).max_by_key(|service| migrate::changed_at(service));
         if let Some(last) = last
-            && let Some(entry) = history.push_current(view, revisions::changed_at(last))
+            && let Some(entry) = history.push_current(view, migrate::changed_at(last))
         {
             entry.is_automatic_rollback = has_rolled_back(last);
             history.note_failed_saves(has_rolled_back);
@@ -163,8 +162,7 @@ impl<'a> History<'a> {
             self.entries.retain(|number, it| stays && (is_work(it) || Some(*number) == newest));
         }
         let working = self.working();
-        let spares = usize::from(after.level() >= OUTCOMES_LEVEL);
-        let [needed, kept] = [limit, limit + spares].map(|count| {
+        let [needed, kept] = [limit, limit + 1].map(|count| {
             let newest = self.entries.keys().rev().take(limit);
             self.kept(after, newest.chain(working.iter().take(count)).copied().collect())
         });
@@ -199,8 +197,6 @@ impl<'a> History<'a> {
             }
         }
         for (number, entry) in &self.entries {
-            let setback = entry.setback.filter(|_| view.level() >= OUTCOMES_LEVEL);
-            let entry = &StackRevision { setback, ..entry.clone() };
             if view.get(&self.key(number)) != Some(entry) {
                 changes.push(view.put_record(&self.key(number), stack, entry));
             }
@@ -234,7 +230,7 @@ pub fn record(
     });
     let stacks = written.flatten().filter_map(|service| service.spec.labels.get(STACK_LABEL));
     let stacks = BTreeSet::from_iter(stacks);
-    if stacks.is_empty() || view.level() < REVISIONS_LEVEL {
+    if stacks.is_empty() {
         return Vec::new();
     }
     let (after, mut records) = (applied(view, changes), Vec::new());

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::levels::OUTCOMES_LEVEL;
 use skep_api::{Error, IdGen, Mode, Node, Result, STACK_LABEL, Service, Slot, SpecVersion};
 
 use super::{History, members};
@@ -43,11 +42,6 @@ impl History<'_> {
         ids: &mut IdGen,
     ) -> Result<Vec<Change>> {
         let (view, stack) = (self.view, self.stack);
-        crate::query::capabilities::check_level(
-            view,
-            "pinning a node to a revision",
-            OUTCOMES_LEVEL,
-        )?;
         let services = self.pinnable(revision, node).into_iter();
         let specs = Vec::from_iter(services.filter_map(|service| {
             let content = self.content(revision.services.get(&service.spec.name)?)?;

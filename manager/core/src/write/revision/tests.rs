@@ -3,21 +3,19 @@ mod pins;
 mod saves;
 mod secrets;
 
-use skep_api::levels::REVISIONS_LEVEL;
 use skep_api::{Digest, ImageInfo, NetworkSpec, SecretBytes, WorkloadKind};
 
 use super::*;
 use crate::tests::{Cluster, cluster, config_spec, secret_spec, service_spec};
 use crate::{
-    Content, FEATURE_LEVEL, Prune, StackRequest, admit_put_image, admit_remove_stack,
-    admit_rotate_secret, admit_stack, admit_update_settings, note_rollouts,
+    Content, Prune, StackRequest, admit_put_image, admit_remove_stack, admit_rotate_secret,
+    admit_stack, admit_update_settings, note_rollouts,
 };
 
 const STACK: &str = "s";
 
 fn swarm() -> Cluster {
     let mut swarm = cluster("node n1");
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     swarm
 }
 
@@ -287,15 +285,12 @@ fn the_limit_decides_which_images_stay_and_a_removed_stack_leaves_no_record() {
 }
 
 #[test]
-fn the_history_from_before_the_level_is_derived_and_then_stored() {
+fn the_history_of_an_earlier_release_is_derived_and_then_stored() {
     let mut swarm = cluster("node n1");
-    swarm.apply(vec![Change::Level(REVISIONS_LEVEL - 1)]);
     let levels = |swarm: &Cluster| swarm.view().all::<StackRevision>().count();
     let mut write_only = |image: &str| {
         let request = request(&[&format!("web image={image}")]);
         let (changes, _) = admit_stack(&swarm.view(), request, &mut swarm.ids).unwrap();
-        let origin = ("ann", &Provenance::default(), swarm.now);
-        assert_eq!(record(&swarm.view(), &changes, origin, &|_| Vec::new()), []);
         swarm.write(changes);
         swarm.run("wait 1");
     };
@@ -304,7 +299,6 @@ fn the_history_from_before_the_level_is_derived_and_then_stored() {
     let derived = ids(&swarm);
     assert_eq!((derived.len(), levels(&swarm)), (2, 0));
 
-    swarm.apply(vec![Change::Level(REVISIONS_LEVEL)]);
     roll_back(&mut swarm, "").unwrap();
     assert_eq!(services(&swarm), set(&["s_web web:1"]));
     assert_eq!((&ids(&swarm)[1..], levels(&swarm)), (&derived[..], 3));

@@ -7,7 +7,6 @@
 //! | a route on the host of a service that the caller cannot see | refused, without naming it |
 //! | a host under such a service's wildcard, or a wildcard over its host | the same, except under a wildcard outside any stack, or for a host that is one of the tenant's domains |
 //! | a share of a route whose other services differ in `allow_from`, or in having `basic_auth` | refused, unless it removes the web UI's password that they have too |
-//! | an option, below feature level 6 | refused |
 //! | a second certificate source for a host | refused |
 //! | a route, while a service publishes a node's HTTP or HTTPS port | refused |
 //! | such a published port, while a route exists | refused |
@@ -16,12 +15,11 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::levels::{RECORDS_LEVEL, ROUTE_OPTIONS_LEVEL};
-use skep_api::{CollectMap, Error, ErrorKind, Id, Protocol, Result, RouteSpec, RouteTls, Service};
+use skep_api::{CollectMap, Error, Id, Protocol, Result, RouteSpec, RouteTls, Service};
 
 use super::{drops_shared_login, protections_differ};
 use crate::state::routes::merge::{conflict, route_ports};
-use crate::state::{Change, Key, Object, View, needs_upgrade};
+use crate::state::{Change, Key, Object, View};
 
 /// Every node holds all routes, at about 1 KB each.
 const ROUTES_MAX: usize = 50_000;
@@ -90,14 +88,6 @@ impl Outcome<'_> {
         if route.host == self.view.swarm_settings().web_ui.host {
             return Err(refused("the host serves the web UI".into()).hint("use another host name"));
         }
-        let level = self.view.level();
-        if let Some(key) = route.options().next().filter(|_| level < ROUTE_OPTIONS_LEVEL) {
-            let why = format!(
-                "`{key}` needs feature level {ROUTE_OPTIONS_LEVEL}, and the swarm has {level}"
-            );
-            return Err(Error { kind: ErrorKind::FailedPrecondition, ..refused(why) }
-                .hint("upgrade every manager; `skep node ls` shows their versions"));
-        }
         let stored = self.view.declared_routes(service.id);
         for (owner, other) in on_host {
             let is_rival = owner.id != service.id;
@@ -162,9 +152,6 @@ impl Outcome<'_> {
 
     /// Checks that the swarm can serve more routes, such as `route`.
     fn check_swarm(&self, route: &RouteSpec) -> Result<()> {
-        if self.view.level() < RECORDS_LEVEL {
-            return Err(needs_upgrade("routes need feature level 4"));
-        }
         if self.route_counts().sum::<usize>() > ROUTES_MAX {
             return Err(Error::invalid(format!(
                 "route {route}: a swarm has at most {ROUTES_MAX} routes"

@@ -54,7 +54,6 @@ mod tests {
     use skep_api::UpdateState;
 
     use super::*;
-    use crate::FEATURE_LEVEL;
     use crate::tests::{Cluster, cluster};
 
     const ON: &str = r#"update web label=skep.routes:{"host":"a.test","maintenance":true}"#;
@@ -71,7 +70,6 @@ mod tests {
 
     fn deployed() -> Cluster {
         let mut swarm = cluster("node n1");
-        swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
         swarm.run("svc web image=web:1 label=skep.routes:a.test");
         swarm
     }

@@ -7,10 +7,10 @@ use skep_api::{Item, ItemDecoder, RouteSpec, UpdateState};
 use super::admit_routes;
 use super::passwords::secret_name;
 use crate::removal_warnings;
-use crate::state::{Change, Key, Object, RetainedRoutes};
+use crate::state::{Change, Key, RetainedRoutes};
 use crate::tests::{Cluster, cluster, service_spec};
 use crate::write::certificates::admit_route_secrets;
-use crate::{FEATURE_LEVEL, ServiceWrite, Store, admit_abort_rollout, admit_update_service};
+use crate::{ServiceWrite, Store, admit_abort_rollout, admit_update_service};
 
 fn label(routes: &str) -> String {
     let long = |text: &str| {
@@ -50,12 +50,8 @@ fn in_force(swarm: &Cluster) -> String {
     Vec::from_iter(routes.map(short)).join(" ")
 }
 
-fn deployed_at(level: u32, routes: &str, settings: &str) -> Cluster {
+fn deployed_with(routes: &str, settings: &str) -> Cluster {
     let mut swarm = cluster("node n1\nnode n2\nsecret s\nsecret t");
-    for mut node in swarm.view().nodes().cloned() {
-        node.description.level = 6;
-        swarm.apply(vec![Change::Level(level), Change::Update(Object::Node(node))]);
-    }
     swarm.run(&format!(
         "svc web replicas=2 update.order=start-first {} {settings}\nrun",
         label(routes)
@@ -64,7 +60,7 @@ fn deployed_at(level: u32, routes: &str, settings: &str) -> Cluster {
 }
 
 fn deployed(routes: &str) -> Cluster {
-    deployed_at(FEATURE_LEVEL, routes, "")
+    deployed_with(routes, "")
 }
 
 fn update(swarm: &mut Cluster, settings: &str, routes: &str) {
@@ -260,7 +256,7 @@ fn a_replaced_spec_without_tasks_is_retained_until_the_leader_has_seen_the_write
 #[test]
 fn a_task_on_an_offline_node_keeps_its_protection_if_it_can_serve_again() {
     for (settings, expected) in [("", "a"), ("label=skep.stay_on_disconnect:true", "a+s")] {
-        let mut swarm = deployed_at(FEATURE_LEVEL, "a+s", settings);
+        let mut swarm = deployed_with("a+s", settings);
         swarm.run("node n2 down\nrun");
         update(&mut swarm, "force=1", "a");
         finish(&mut swarm);
@@ -274,7 +270,7 @@ fn a_task_on_an_offline_node_keeps_its_protection_if_it_can_serve_again() {
 
 #[test]
 fn a_pin_conflicts_with_the_decision_that_forgets_its_versions_password() {
-    let mut swarm = deployed_at(FEATURE_LEVEL, "a+s", "mode=global");
+    let mut swarm = deployed_with("a+s", "mode=global");
     update(&mut swarm, "image=web:2", "a");
     let view = swarm.view();
     let pin = crate::admit_pin_node(&view, view.find_node("n2").unwrap().id, None).unwrap();
@@ -319,25 +315,6 @@ fn a_dropped_route_gives_way_to_a_service_of_the_same_owner_and_to_a_port() {
 }
 
 #[test]
-fn an_upgrade_during_a_failed_update_restores_the_protection() {
-    let mut swarm = deployed_at(6, "a", "");
-    update(&mut swarm, "", "a+s");
-    let until = swarm.view().service_named("web").unwrap().spec_version.0;
-    fail_release(&mut swarm, "a");
-    assert_eq!(swarm.view().services_with::<RetainedRoutes>().count(), 0);
-    swarm.apply(vec![Change::Level(7)]);
-    swarm.run("lead\ndecide");
-    assert_eq!(in_force(&swarm), "a+s");
-    let view = swarm.view();
-    let (_, stored) = view.encoded_records::<RetainedRoutes>().next().unwrap();
-    let route = r#"{"host":"a","basic_auth":{"secret":"s","realm":"Restricted"}}"#;
-    let expected =
-        format!(r#"{{"versions":[{{"until":{until},"is_previous":true,"routes":[{route}]}}]}}"#);
-    assert_eq!(String::from_utf8_lossy(&stored.spec.data), expected);
-    assert!(stored.spec.name.starts_with("retained-routes/"));
-}
-
-#[test]
 fn among_very_many_routes_a_new_one_is_protected_as_a_whole() {
     let many = Vec::from_iter((0..50).map(|n| format!("h{n}/p{n}"))).join(" ");
     let mut swarm = deployed(&format!("{many} a a/x+s"));
@@ -348,7 +325,7 @@ fn among_very_many_routes_a_new_one_is_protected_as_a_whole() {
 #[test]
 fn a_write_names_what_it_removes() {
     let all = "secret=t env=SPIN_VARIABLE_A=1 env=URL=2 env=MODE=3";
-    let view = deployed_at(FEATURE_LEVEL, "a+s b@10.0.0.0/8", all).view();
+    let view = deployed_with("a+s b@10.0.0.0/8", all).view();
     let web = view.service_named("web").unwrap();
     let warnings = |routes: &str, settings: &str| {
         let settings = format!("{settings} {}", label(routes));

@@ -12,10 +12,9 @@ use crate::{View, assignments, diff};
 fn swarm(labels: &[(&str, &str)], script: &str) -> Cluster {
     let mut swarm = cluster("node n1");
     let mut node = swarm.view().nodes().next().unwrap().clone();
-    node.description.level = 4;
     node.description.engine_labels =
         labels.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
-    swarm.apply(vec![Change::Level(4), Change::Update(Object::Node(node))]);
+    swarm.apply(vec![Change::Update(Object::Node(node))]);
     swarm.run(script);
     swarm
 }
@@ -102,12 +101,11 @@ fn a_failing_route_says_why() {
     let view = swarm(&[(RoutePorts::ERROR_LABEL, "port 80 is in use")], script).view();
     let expected = [
         "on n1: port 80 is in use",
-        "on n2: this version of Skep has no routes; upgrade it",
         "no healthy task; see `skep service ps b`",
         "another service has this route; remove one of the two",
     ];
     assert_eq!(route_statuses(&view, &view)[1].errors, expected);
-    assert_eq!(route_warnings(&view, &view.service_named("a").unwrap().spec), expected[..2]);
+    assert_eq!(route_warnings(&view, &view.service_named("a").unwrap().spec), expected[..1]);
     assert!(route_statuses(&view, &view.of_stack("other")).is_empty());
 }
 
@@ -138,13 +136,6 @@ fn a_wildcard_and_a_host_under_it_need_a_caller_who_sees_both() {
 }
 
 #[test]
-fn a_routed_service_runs_only_on_nodes_that_serve_routes() {
-    let view = swarm(&[], "node old\nsvc web replicas=4 label=skep.routes:a.test\nrun").view();
-    let levels = view.tasks().map(|task| view.node(task.node.unwrap()).unwrap().description.level);
-    assert_eq!(Vec::from_iter(levels), [4; 4]);
-}
-
-#[test]
 fn a_route_fails_while_all_its_weights_are_zero() {
     for (other, errors) in [(0, 1), (1, 0)] {
         let route = |weight| format!(r#"label=skep.routes:{{"host":"a.test","weight":{weight}}}"#);
@@ -154,25 +145,8 @@ fn a_route_fails_while_all_its_weights_are_zero() {
 }
 
 #[test]
-fn options_need_upgraded_managers_and_name_the_nodes_that_lack_them() {
-    let mut swarm = swarm(&[], "svc web\nrun");
-    let change = write(&swarm.view(), "web", r#"{"host": "a.test", "redirect_from": "b.test"}"#);
-    let message = refusal(&swarm.view(), &swarm.view(), std::slice::from_ref(&change));
-    assert!(message.ends_with("`redirect_from` needs feature level 6, and the swarm has 4"));
-    swarm.apply(vec![change]);
-    let view = swarm.view();
-    let outdated =
-        ["on n1: this version of Skep answers 503 on routes with newer keys; upgrade it"];
-    let statuses = route_statuses(&view, &view);
-    assert!(statuses[0].errors.is_empty());
-    assert_eq!(statuses[1].errors, outdated);
-    assert_eq!(route_warnings(&view, &view.service_named("web").unwrap().spec), outdated);
-}
-
-#[test]
 fn a_redirected_host_has_one_owner_and_a_shared_route_one_protection() {
     let mut swarm = swarm(&[], "svc old\nsvc new");
-    swarm.apply(vec![Change::Level(6)]);
     let view = swarm.view();
     let route = |keys: &str| format!(r#"{{"host": "a.test", "weight": 1, {keys}}}"#);
     let old = write(&view, "old", &route(r#""redirect_from": "b.test", "allow_from": "::1""#));
@@ -192,7 +166,6 @@ fn a_redirected_host_has_one_owner_and_a_shared_route_one_protection() {
 #[test]
 fn the_services_of_a_shared_route_remove_the_forms_password_in_turn() {
     let mut swarm = swarm(&[], "svc old\nsvc new");
-    swarm.apply(vec![Change::Level(6)]);
     let route = |keys: &str| format!(r#"{{"host": "a.test", "weight": 1{keys}}}"#);
     let (open, login) = (route(""), route(r#", "basic_auth": "ui-login-1""#));
     let file = route(r#", "basic_auth": "staff""#);

@@ -153,8 +153,7 @@ pub(crate) fn record(
     let key = stored.id.to_string();
     versions.extend(view.get::<Rotation>(&key).into_iter().flat_map(|it| &it.versions));
     let record = Rotation { versions, replacements: replacements.to_vec() };
-    let change = view.put_record(&key, &stored.meta.stack, &record);
-    view.can_store(&change).then_some(change)
+    Some(view.put_record(&key, &stored.meta.stack, &record))
 }
 
 /// Like [`during_release`], for a deploy whose tasks differ only in the content of secrets. A changed
@@ -255,7 +254,7 @@ fn extend(
     record.versions.extend(left.filter_map(|version| Some(version.number?.0)));
     record.versions.extend(view.get::<Rotation>(&key).into_iter().flat_map(|it| &it.versions));
     let change = view.put_record(&key, &stored.meta.stack, &record);
-    if live.is_empty() || !view.can_store(&change) {
+    if live.is_empty() {
         return None;
     }
     let recent = next.history.iter_mut().filter(|it| it.version >= rollout.previous());

@@ -9,7 +9,6 @@ use crate::{Assigner, FEATURE_LEVEL, Object, assignments, demand, diff};
 /// `web` has run on n1 and is asleep. `more` adds to its spec.
 fn asleep(more: &str) -> Cluster {
     let mut swarm = cluster("node n1 label.site=a\nnode n2\nnet front\nsecret key\nconfig file");
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     let current = |node: &Node| {
         let mut node = node.clone();
         node.description.level = FEATURE_LEVEL;

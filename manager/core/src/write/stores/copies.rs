@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::levels::STORE_CATALOG_LEVEL;
 use skep_api::{Id, Node, StoreHome, StoreIdentity, StoreRecord};
 
 use super::StoreName;
@@ -206,9 +205,6 @@ impl StoreName {
 /// Makes the first use of a store wait for every node's report, and keeps replicas from being
 /// deleted, because the state in `view` is being restored and may be older than the nodes' disks.
 pub fn begin_store_survey(view: &View) -> Vec<Change> {
-    if view.level() < STORE_CATALOG_LEVEL {
-        return Vec::new();
-    }
     let survey = StoreSurvey {
         number: StoreSurvey::number(view) + 1,
         nodes: view.nodes().map(|node| node.id).collect(),

@@ -1,11 +1,10 @@
 //! The admission of a store's first use, adoption, move and removal.
 
-use skep_api::levels::STORE_CATALOG_LEVEL;
-use skep_api::{Error, ErrorKind, Id, Node, Result, StoreRecord, capability};
+use skep_api::{Error, ErrorKind, Id, Node, Result, StoreRecord};
 
 use super::StoreName;
 use super::copies::{Ownership, host_name};
-use crate::query::tenancy::allowed::policy_allows;
+use crate::query::tenancy::allowed::allows_node;
 use crate::state::{Change, CopyState, StoreCopy, StoreSurvey, View, name_some, refused};
 use crate::write::replication;
 
@@ -72,11 +71,9 @@ impl StoreName {
     }
 
     /// The data that must have the store's name on its disk before earlier data is deleted. `None` if
-    /// the store or its home was removed, or the home runs a release that writes no names.
+    /// the store or its home was removed.
     pub fn awaited_data(&self, view: &View) -> Option<StoreRecord> {
-        let reports = |node: &Node| node.description.has(capability::STORE_CATALOG);
-        self.record(view)
-            .filter(|it| it.is_replicated() || view.home_node(it.home()).is_some_and(reports))
+        self.record(view).filter(|it| it.is_replicated() || view.home_node(it.home()).is_some())
     }
 
     /// Gives `old` this `state`, and makes the unclaimed copies spare ones.
@@ -88,9 +85,7 @@ impl StoreName {
             copy.state == CopyState::Unclaimed && meta.is_some_and(|of| of.stack == self.stack())
         });
         let spares = copies.iter().map(|copy| copy.with_state(CopyState::Spare));
-        let reports = |node: &Node| node.description.has(capability::STORE_CATALOG);
-        let old = old.filter(|old| view.home_node(old.home()).is_none_or(reports));
-        let old = old.filter(|_| view.level() >= STORE_CATALOG_LEVEL).map(|old| StoreCopy {
+        let old = old.map(|old| StoreCopy {
             id: old.id,
             node: old.home,
             identity: self.identity(view),
@@ -158,14 +153,9 @@ impl StoreName {
             return Err(refused(format!("store {} stays on its node", self.display(view)))
                 .hint("copy its data with `skep store export` and `skep store import`"));
         }
-        let is_current = |id: &Id<Node>| {
-            view.node(*id).is_none_or(|node| node.description.has(capability::STORE_CATALOG))
-        };
-        if view.level() < STORE_CATALOG_LEVEL || ![record.home, node].iter().all(is_current) {
-            let message =
-                "moving a store needs this release of Skep on all managers and both nodes";
-            return Err(refused(message).hint("`skep node ls` shows the versions"));
-        }
+        [record.home, node]
+            .into_iter()
+            .try_for_each(|node| crate::query::held::check(view, node))?;
         self.admit_put(view, StoreRecord { home: node, ..record }, Some(record))?;
         let meta = view.record_meta::<StoreRecord>(&self.to_string());
         Ok((record, meta.map_or(0, |meta| meta.version)))
@@ -189,7 +179,7 @@ impl StoreName {
         let name = self.display(view);
         if let Some((tenant, home)) =
             view.tenant_of_stack(self.stack()).zip(view.home_node(record.home()))
-            && !policy_allows(tenant, home)
+            && !allows_node(tenant, home)
         {
             let fix = match self.node {
                 None => format!("move it with `skep store move {name} NODE`"),

@@ -21,7 +21,6 @@ mod report_tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use skep_api::levels::RECORDS_LEVEL;
 use skep_api::{
     Error, ErrorKind, HostedStore, Id, Item, Node, Result, STORES_MAX, Service, ServiceSpec,
     StoreHome, StoreLocation, StoreRecord, StoreSpec, StoreTable, Task,
@@ -160,7 +159,6 @@ impl StoreName {
         let tenant = view.tenant_of_stack(self.stack());
         let suits = |node: &Node| {
             node.status.state == skep_api::NodeState::Ready
-                && node.description.has(skep_api::capability::STORE_CATALOG)
                 && tenant.is_none_or(|tenant| allows_node(tenant, node))
         };
         let mut nodes = running.chain([leader]).chain(view.nodes().map(|node| node.id));
@@ -218,17 +216,11 @@ impl StoreName {
         record: StoreRecord,
         replaced: Option<StoreRecord>,
     ) -> Result<Change> {
-        let can_host = |node: &Node| node.description.has(skep_api::capability::STORES);
         if record.is_replicated() {
             replication::admit_group_home(view, self)?;
         } else if view.is_home_removed(record.home()) {
             return Err(refused(format!("node {} is not in the swarm", record.home))
                 .hint("choose a node that `skep node ls` shows"));
-        } else if view.level() < RECORDS_LEVEL
-            || !view.home_node(record.home()).is_some_and(can_host)
-        {
-            let message = "stores need this release of Skep on all managers and on the home node";
-            return Err(refused(message).hint("`skep node ls` shows the versions"));
         }
         if self.find(view).ok() != replaced {
             if replaced.is_some() {

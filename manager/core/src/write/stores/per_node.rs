@@ -11,7 +11,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::levels::STORE_CATALOG_LEVEL;
 use skep_api::{
     Error, HostedStore, Id, Node, NodeStoreGrant, Result, Service, StoreLocation, StoreScope,
     StoreSpec, StoreTable, Task,
@@ -19,7 +18,7 @@ use skep_api::{
 
 use super::copies::host_name;
 use super::{StoreName, may_run, opens, owner, stack, task_owner};
-use crate::state::{Change, Key, Object, ServiceSettings, View, needs_upgrade, refused};
+use crate::state::{Change, Key, Object, ServiceSettings, View, refused};
 
 impl StoreName {
     /// The per-node stores that a task on `node` declares.
@@ -57,8 +56,8 @@ impl StoreName {
     pub(super) fn not_granted_per_node(&self, view: &View) -> Error {
         match self.record(view) {
             Some(_) => self.scope_conflict(StoreScope::Swarm),
-            None => refused(format!("store {self} has the scope `node`, which this node lacks"))
-                .hint("upgrade the node"),
+            None => refused(format!("store {self} has the scope `node`, which this task lacks"))
+                .hint("restart the task"),
         }
     }
 
@@ -129,18 +128,6 @@ fn check_change(
     new: &ServiceSettings,
     was_per_node: bool,
 ) -> Result<()> {
-    let level = view.level();
-    let new_setting = match new.stores.get(&name.label) {
-        Some(spec) if spec.scope.is_some() => Some("scope"),
-        Some(spec) if spec.uses_tls() => Some("rediss://"),
-        _ => None,
-    };
-    if let Some(setting) = new_setting.filter(|_| level < STORE_CATALOG_LEVEL) {
-        return Err(needs_upgrade(format!(
-            "store `{}`: `{setting}` needs feature level {STORE_CATALOG_LEVEL}, and the swarm has {level}",
-            name.label
-        )));
-    }
     let is_shared_now = !is_per_node(new, &name.label) && opens(new, &name.label);
     let has_shared_data = name.record(view).is_some();
     if is_per_node(new, &name.label) && !was_per_node && has_shared_data {

@@ -24,7 +24,7 @@ use skep_api::{
 
 use super::StoreName;
 use super::copies::Ownership;
-use crate::query::tenancy::allowed::policy_allows;
+use crate::query::tenancy::allowed::allows_node;
 use crate::state::{Change, CopyState, Object, StoreCopy, StoreDisk, StoreSurvey, View};
 use crate::write::replication;
 
@@ -380,7 +380,7 @@ impl StoreReport {
     fn may_hold(&self, view: &View, name: &StoreName) -> bool {
         let node = view.node(self.copy_of.unwrap_or(self.node));
         let tenant = view.tenant_of_stack(name.stack());
-        tenant.zip(node).is_none_or(|(tenant, node)| policy_allows(tenant, node))
+        tenant.zip(node).is_none_or(|(tenant, node)| allows_node(tenant, node))
     }
 
     /// A directory that was fenced for a move to `successor` counts as absent.
@@ -408,7 +408,7 @@ impl StoreReport {
         }
     }
 
-    /// Whether this node may have the data directory of `other`. Released nodes prove nothing.
+    /// Whether this node may have the data directory of `other`.
     fn may_be_disk_of(&self, view: &View, other: Id<Node>) -> bool {
         other == self.node
             || StoreDisk::key_digest(view, other).is_none_or(|digest| self.has_key(digest))

@@ -6,7 +6,6 @@ use skep_data_core::placement::Source;
 use super::*;
 use crate::state::{StoreCopy, StoreDisk};
 use crate::tests::{Cluster, cluster, service_spec};
-use crate::write::released::excuse_released_nodes;
 use crate::{FEATURE_LEVEL, Object, admit_create_service};
 
 const NAME: &str = "shop/default";
@@ -17,7 +16,7 @@ impl Swarm {
     /// Three nodes of this release, `n1` to `n3`.
     fn new() -> Self {
         let mut swarm = cluster("node n1\nnode n2\nnode n3");
-        let mut changes = vec![Change::Level(FEATURE_LEVEL)];
+        let mut changes = Vec::new();
         for mut node in swarm.view().nodes().cloned() {
             node.description.level = FEATURE_LEVEL;
             node.description.advertise(&["wasip2"], &[], &[]);
@@ -99,23 +98,6 @@ impl Swarm {
 
 fn name() -> StoreName {
     StoreName::parse(NAME).unwrap()
-}
-
-#[test]
-fn a_store_with_tls_is_kept_from_releases_that_would_connect_without_it() {
-    let stores = r#"{"default": {"url": "rediss://db"}}"#;
-    let mut swarm = Swarm(cluster("node old"));
-    let view = swarm.view();
-    let mut old = view.find_node("old").unwrap().clone();
-    old.description.level = 4;
-    swarm.0.apply(vec![Change::Level(4), Change::Update(Object::Node(old))]);
-    let refusal = swarm.declare("shop_web", stores).unwrap_err();
-    assert!(refusal.message.contains("`rediss://` needs feature level 6"), "{refusal}");
-    swarm.0.apply(vec![Change::Level(FEATURE_LEVEL)]);
-    swarm.declare("shop_web", stores).unwrap();
-    swarm.0.run("run");
-    let error = &swarm.0.find("shop_web.1").status.err;
-    assert!(error.contains("redis-tls"), "{error}");
 }
 
 #[test]
@@ -444,23 +426,6 @@ fn a_home_outside_the_tenants_policy_is_flagged_and_can_be_left() {
     assert!(warnings[0].contains("skep store move shop/default"), "{warnings:?}");
     assert!(name().admit_move(&view, swarm.node("n2")).is_ok());
     assert!(name().admit_move(&view, swarm.node("n3")).is_err());
-}
-
-#[test]
-fn a_node_that_ran_an_earlier_release_is_awaited_until_it_shows_what_it_runs() {
-    let mut swarm = Swarm::new();
-    swarm.0.run("node old\nnode old unknown");
-    swarm.restore();
-    for host in ["n1", "n2", "n3"] {
-        swarm.report(host, "", &[], &[]);
-    }
-    assert_eq!(excuse_released_nodes(&swarm.view()), None);
-    let error = name().admit_first_use(&swarm.view()).unwrap_err();
-    assert!(error.message.ends_with("restored: old"), "{error}");
-    swarm.0.run("node old ready");
-    swarm.0.apply(Vec::from_iter(excuse_released_nodes(&swarm.view())));
-    swarm.0.run("node old down");
-    assert_eq!(name().admit_first_use(&swarm.view()), Ok(()));
 }
 
 #[test]

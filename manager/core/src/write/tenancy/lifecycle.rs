@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use skep_api::levels::NAMES_LEVEL;
 use skep_api::{
     AccessSpec, Digest, Error, ErrorKind, IdGen, Result, Role, SigningKey, Tenant, TenantDefaults,
     Time, excerpt, parse_long_duration,
@@ -14,10 +13,9 @@ use super::quota_use;
 use crate::query::constraint::Constraint;
 use crate::query::tenancy::allowed::is_named;
 use crate::query::tenancy::policy;
-use crate::state::levels::DELETE_AFTER;
 use crate::state::{Change, Draft, Key, TenantTemplate, View, networks, refused};
 use crate::write::admit::access::admit_create_access;
-use crate::write::hosting::check_level;
+use crate::write::hosting::DELETE_AFTER;
 
 /// Each tenant has a credential, and a swarm keeps as many of those.
 pub(crate) const TENANTS_MAX: usize = 1000;
@@ -95,9 +93,6 @@ pub fn admit_tenant_defaults(
     defaults.0.extend(settings.clone());
     defaults.0.retain(|_, value| !value.is_empty());
     check_shared_settings(&defaults.0, view.date(now))?;
-    if defaults.0.contains_key(DELETE_AFTER) {
-        check_level(view, DELETE_AFTER)?;
-    }
     Ok((vec![view.put_record(TenantDefaults::KEY, "", &defaults)], defaults))
 }
 
@@ -160,7 +155,6 @@ fn put(
     if tenant.delete_after_ms.is_none() {
         tenant.expiry_set_at_ns = None;
     } else if old.map(lifetime) != Some(lifetime(&tenant)) {
-        check_level(&view, DELETE_AFTER)?;
         tenant.expiry_set_at_ns = Some(now.as_nanos());
     }
     if request.suspended == Some(false) && tenant.is_expired(date) {
@@ -226,17 +220,7 @@ fn assign_names(
     let settings = view.swarm_settings();
     let domains = old.map(|old| old.domains(&settings.tenant_domain)).unwrap_or_default();
     warnings.extend(claim_domains(view, settings, tenant, &domains, existing(&tenant.name))?);
-    if view.level() >= NAMES_LEVEL {
-        tenant.fresh_stacks = fresh;
-    } else {
-        warnings.extend(fresh.iter().map(|stack| {
-            format!(
-                "tenant {} can mount any volume that an earlier stack {stack} left on a node, \
-                 because not all managers are upgraded",
-                tenant.name
-            )
-        }));
-    }
+    tenant.fresh_stacks = fresh;
     Ok(changes)
 }
 

@@ -12,15 +12,13 @@
 //!
 //! Managers do not know the volumes on nodes, so [`Tenant::fresh_stacks`] protects those.
 //!
-//! Nodes record the volumes of such a stack under `STACK@TENANT-ID` ([`Tenant::volume_stack`]),
-//! which also works on released workers.
+//! Nodes record the volumes of such a stack under `STACK@TENANT-ID` ([`Tenant::volume_stack`]).
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
-use skep_api::levels::NAMES_LEVEL;
 use skep_api::{
     Error, ErrorKind, Meta, MountKind, Record, Result, STACK_LABEL, Service, ServiceSpec,
     SwarmSettings, Tenant,
@@ -28,7 +26,7 @@ use skep_api::{
 
 use crate::query::tenancy::hosts::{covers, is_reserved_host, matches_wildcard, reserved};
 use crate::state::{
-    Change, Key, Object, StackExpiry, StoreCopy, View, name_some, needs_upgrade, networks, refused,
+    Change, Key, Object, StackExpiry, StoreCopy, View, name_some, networks, refused,
 };
 use crate::write::admit::access::adopted;
 use crate::write::admit::name::check_dns;
@@ -147,12 +145,6 @@ pub(crate) fn check_settings(view: &View, new: &SwarmSettings) -> Result<()> {
     let old = view.swarm_settings();
     if (&old.reserved_names, &old.tenant_domain) == (&new.reserved_names, &new.tenant_domain) {
         return Ok(());
-    }
-    let level = view.level();
-    if !new.reserved_names.is_empty() && level < NAMES_LEVEL {
-        return Err(needs_upgrade(format!(
-            "reserved names need feature level {NAMES_LEVEL}, and the swarm has {level}"
-        )));
     }
     let held = |name: &str, tenant: &Tenant| {
         refused(format!("{name} cannot be reserved: tenant {} has it", tenant.name))

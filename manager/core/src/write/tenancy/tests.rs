@@ -1,7 +1,6 @@
 mod revocation;
 mod routes;
 
-use skep_api::levels::RECORDS_LEVEL;
 use skep_api::{Author, Mount, MountKind, Quota, ServiceSpec, TaskState, UpdateState};
 
 use super::*;
@@ -11,7 +10,6 @@ use crate::{admit_create_service, admit_owner, admit_remove_stack, note_deed};
 /// Two nodes, and the tenants `ann` with `settings` and `bob` with the defaults.
 fn swarm(settings: &str) -> Cluster {
     let mut swarm = cluster("");
-    swarm.apply(vec![Change::Level(RECORDS_LEVEL)]);
     ["n1", "n2"].into_iter().for_each(|name| join(&mut swarm, name));
     put(&mut swarm, "ann", settings).unwrap();
     put(&mut swarm, "bob", "").unwrap();
@@ -20,9 +18,6 @@ fn swarm(settings: &str) -> Cluster {
 
 fn join(swarm: &mut Cluster, name: &str) {
     swarm.run(&format!("node {name} cpu=2 memory=1g"));
-    let mut node = swarm.view().find_node(name).unwrap().clone();
-    node.description.level = RECORDS_LEVEL;
-    swarm.apply(vec![Change::Update(Object::Node(node))]);
 }
 
 fn put(swarm: &mut Cluster, name: &str, settings: &str) -> Result<Vec<String>> {
@@ -65,7 +60,6 @@ fn running(swarm: &mut Cluster) -> Vec<String> {
 #[test]
 fn a_tenants_templates_read_no_node_labels() {
     let mut swarm = swarm("");
-    swarm.apply(vec![Change::Level(7)]);
     let error = create(&mut swarm, "ann", "ann_web env=A={{.Node.Labels.site}}").unwrap_err();
     assert!(error.message.contains("cannot read .Node.Labels"), "{error}");
 

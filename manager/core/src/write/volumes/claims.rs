@@ -55,7 +55,7 @@ pub fn admit_volumes(view: &View, scope: Option<&str>, changes: &mut Vec<Change>
     }
     // At the front, so that no task starts without its record if the changes span several entries.
     for record in records {
-        if view.can_store(&record) && !changes.contains(&record) {
+        if !changes.contains(&record) {
             changes.insert(0, record);
         }
     }

@@ -1,12 +1,10 @@
-//! Edits the records of volumes, and stores them in the form that the feature level allows.
+//! Edits the records of volumes.
 
 use std::collections::BTreeMap;
 
 use skep_api::{Id, Node, map_of};
 
-use crate::query::volumes::{
-    SlotState, is_running, last_run, ran_at, released, slot_of, slot_state,
-};
+use crate::query::volumes::{SlotState, is_running, last_run, ran_at, slot_of, slot_state};
 use crate::state::{Change, CopyCause, EarlierCopy, View, Volume};
 
 /// The copies that are gone, and that a record still names so that their backups lead to it.
@@ -136,18 +134,8 @@ impl<'a> Edit<'a> {
             let gone = before.values().filter(|it| !after.contains_key(&it.node));
             removals.extend(gone.map(|it| it.key()));
         }
-        if view.can_store_kind::<Volume>() || (puts.is_empty() && removals.is_empty()) {
-            let removals = removals.iter().filter_map(|key| view.remove_record::<Volume>(key));
-            return puts
-                .iter()
-                .map(|it| view.put_record(&it.key(), "", *it))
-                .chain(removals)
-                .collect();
-        }
-        let before = view.volumes();
-        let before = Vec::from_iter(before.iter().map(|it| &**it));
-        let kept = before.iter().copied().filter(|it| !self.names.contains_key(&it.name));
-        released::write(view, &before, &Vec::from_iter(kept.chain(self.names.values().flatten())))
+        let removals = removals.iter().filter_map(|key| view.remove_record::<Volume>(key));
+        puts.iter().map(|it| view.put_record(&it.key(), "", *it)).chain(removals).collect()
     }
 }
 

@@ -162,7 +162,7 @@ fn follow(edit: &mut Edit<'_>, mounts: &Mounts<'_>, (name, node): (&str, Id<Node
 /// Gives a waiting task the restored volumes that no other slot uses.
 fn adopt_restored(edit: &mut Edit<'_>, task: &Task) -> Option<()> {
     let view = edit.view;
-    let mounts = Mounts::of(view, task).filter(|_| view.can_store_kind::<Volume>())?;
+    let mounts = Mounts::of(view, task)?;
     let (key, volumes) = (mounts.key(), mounts.volumes());
     let is_new = mounts.records().is_empty();
     let is_restored = |it: &Volume| {

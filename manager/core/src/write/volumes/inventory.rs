@@ -50,8 +50,7 @@ pub fn admit_volume_report(
     }
     for (name, held) in &changed {
         // The node's disk has the last word on the owner. Earlier releases store that of the slot.
-        let records = edit.named(name).iter_mut().filter(|_| view.can_store_kind::<Volume>());
-        for volume in records.filter(|it| it.node == node) {
+        for volume in edit.named(name).iter_mut().filter(|it| it.node == node) {
             (volume.stack, volume.tenant) = (held.stack.clone(), held.tenant.clone());
             volume.is_removed = false;
         }
@@ -142,12 +141,7 @@ impl<'a> Pages<'a> {
         let pages =
             self.all.iter().enumerate().map(|(at, it)| (NodeVolumes::key(self.node, at), it));
         let changed = pages.filter(|(key, page)| view.get(key).unwrap_or(&none) != *page);
-        let changes = Vec::from_iter(changed.map(|(key, page)| view.put_record(&key, "", page)));
-        if !changes.iter().all(|change| view.can_store(change)) {
-            let message = "the swarm cannot store volume reports until all managers are upgraded";
-            return Err(Error::new(skep_api::ErrorKind::FailedPrecondition, message));
-        }
-        Ok(changes)
+        Ok(changed.map(|(key, page)| view.put_record(&key, "", page)).collect())
     }
 }
 
@@ -190,8 +184,6 @@ mod tests {
             admit_volume_report(view, node, &report).map_err(|error| error.message)
         };
         assert_eq!(admit(&swarm.view(), &[]), Ok(Vec::new()));
-        assert!(admit(&swarm.view(), &["data"]).unwrap_err().contains("managers are upgraded"));
-        swarm.apply(vec![Change::Level(crate::FEATURE_LEVEL)]);
         swarm.apply(admit(&swarm.view(), &["data"]).unwrap());
         assert_eq!(Vec::from_iter(swarm.view().volumes_on(node).into_keys()), ["data"]);
         assert_eq!(admit(&swarm.view(), &["data"]), Ok(Vec::new()));

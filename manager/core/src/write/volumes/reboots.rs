@@ -11,7 +11,7 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// The change that must precede marking a node down after its goodbye, if it has volumes.
 pub fn note_orderly_stop(view: &View, node: Id<Node>) -> Option<Change> {
-    let is_due = view.can_store_kind::<OrderlyStop>() && !view.volumes_on(node).is_empty();
+    let is_due = !view.volumes_on(node).is_empty();
     is_due.then(|| view.put_record(&node.to_string(), "", &OrderlyStop {}))
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::levels::VOLUME_RECORDS_LEVEL;
 use skep_api::{
     Availability, Compat, Id, Mode, Node, NodeCondition, NodeState, STACK_LABEL, ServiceSpec, Slot,
     Task, TaskCause,
@@ -78,6 +77,7 @@ impl Location<'_> {
         };
         let state = match (node.status.state, node.spec.availability) {
             (NodeState::Down, _) => "is down",
+            _ if node.is_held() => "needs an upgrade",
             (_, Availability::Drain) => "is drained",
             (_, Availability::Pause) => "is paused",
             (NodeState::Unknown | NodeState::Disconnected, _) => "is not connected",
@@ -110,11 +110,10 @@ pub(crate) fn waits_for_volume(task: &Task) -> bool {
     task.node.is_none() && task.status.cause() == Some(TaskCause::Volume)
 }
 
-/// The change that stores a warning about `task`, if the swarm can store it.
+/// The change that stores a warning about `task`.
 pub(crate) fn record(view: &View, task: &Task, message: String) -> Option<Change> {
     let stack = &view.service(task.service)?.meta.stack;
-    let change = view.put_record(&task.id.to_string(), stack, &VolumeWarning { message });
-    view.can_store(&change).then_some(change)
+    Some(view.put_record(&task.id.to_string(), stack, &VolumeWarning { message }))
 }
 
 /// The removals of the warnings about the tasks that `changes` remove.
@@ -155,8 +154,7 @@ pub fn volume_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
         });
         let location = Location { volumes: &home.volumes, hostname: &home.hostname, node };
         let must_leave = |node: &Node| {
-            node.spec.availability == Availability::Drain
-                || (view.level() >= VOLUME_RECORDS_LEVEL && !constraint::all_hold(spec, node))
+            node.spec.availability == Availability::Drain || !constraint::all_hold(spec, node)
         };
         let is_moved = node.is_some_and(must_leave)
             && !view.is_lost(home.node)

@@ -182,12 +182,11 @@ mod tests {
 
     use super::*;
     use crate::tests::{cluster, service_spec};
-    use crate::{Change, FEATURE_LEVEL, admit_create_service};
+    use crate::{Change, admit_create_service};
 
     #[test]
     fn a_scheduled_run_recomputes_only_its_own_job() {
         let mut swarm = cluster("node n1\nnode n2\nnode n3\nnet front");
-        swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
         swarm.run("svc web replicas=3 net=front port=80:80");
         for (name, cron) in [("job", "*/10 * * * *"), ("other", "@yearly")] {
             let mut spec = service_spec(name, &["mode=job:1/1"]);

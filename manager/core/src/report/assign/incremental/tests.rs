@@ -15,7 +15,7 @@ const SETTINGS: &str = "replicas=0 replicas=2 replicas=5 image=web:2 net=back ne
 
 fn start() -> Cluster {
     let mut swarm = cluster("node n1\nnode n2\nnode n3\nnode n4");
-    swarm.apply(vec![Change::Create(Object::Authority(authority())), Change::Level(FEATURE_LEVEL)]);
+    swarm.apply(vec![Change::Create(Object::Authority(authority()))]);
     for (index, node) in NODES.iter().enumerate() {
         play(&mut swarm, &format!("register {node} {}", index + 1));
     }
@@ -58,7 +58,7 @@ fn play(swarm: &mut Cluster, line: &str) {
         ["register", name, n] => view.find_node(name).ok().cloned().map(|mut node| {
             node.status.addr = "192.0.2.1".to_owned();
             node.status.mesh_port = n.parse().unwrap();
-            node.description.level = if n == "1" { 3 } else { FEATURE_LEVEL };
+            node.description.level = if n == "1" { FEATURE_LEVEL - 1 } else { FEATURE_LEVEL };
             Change::Update(Object::Node(node))
         }),
         ["store", service, home] => view.find_node(home).ok().map(|home| {

@@ -7,7 +7,6 @@ use crate::{FEATURE_LEVEL, Object};
 
 fn current(script: &str) -> Cluster {
     let mut swarm = cluster("node n1");
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     swarm.run(script);
     swarm
 }

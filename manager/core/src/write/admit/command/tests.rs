@@ -7,11 +7,9 @@ use crate::{StoreName, admit_create_service, admit_rotate_secret};
 /// A swarm in which the nodes named `old...` lack the capability.
 fn swarm(script: &str) -> Cluster {
     let mut swarm = cluster("");
-    swarm.apply(vec![Change::Level(crate::FEATURE_LEVEL)]);
     swarm.run(script);
     let view = swarm.view();
-    let current = view.nodes().filter(|node| !node.description.hostname.starts_with("old"));
-    let upgraded = current.cloned().map(|mut node| {
+    let upgraded = view.nodes().cloned().map(|mut node| {
         node.description.level = crate::FEATURE_LEVEL;
         node.description.advertise(&["wasip2"], &["command", "http"], &[]);
         Change::Update(Object::Node(node))

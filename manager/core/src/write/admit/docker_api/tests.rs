@@ -1,4 +1,3 @@
-use skep_api::levels::DOCKER_API_LEVEL;
 use skep_api::{Digest, DirSource, Mount, MountKind, TaskState};
 
 use super::*;
@@ -11,9 +10,7 @@ const OPERATOR: &str = "label=skep.docker_api:operator";
 /// A manager and a worker of this release.
 fn swarm(script: &str) -> Cluster {
     let mut swarm = cluster("node m manager\nnode w worker");
-    swarm.apply(vec![Change::Level(DOCKER_API_LEVEL)]);
     for mut node in swarm.view().nodes().cloned() {
-        node.description.level = DOCKER_API_LEVEL;
         node.description.advertise(&["wasip2"], &[], &[]);
         swarm.apply(vec![Change::Update(Object::Node(node))]);
     }

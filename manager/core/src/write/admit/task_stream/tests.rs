@@ -7,14 +7,12 @@ use crate::tests::{Cluster, cluster, service_spec};
 /// A swarm in which the node `old` lacks the capability, and `off` has turned it off.
 fn swarm(script: &str) -> Cluster {
     let mut swarm = cluster("");
-    swarm.apply(vec![Change::Level(crate::FEATURE_LEVEL)]);
     swarm.run("node old\nnode off\nnode new");
     let view = swarm.view();
     let upgraded = view.nodes().cloned().map(|mut node| {
         // Only managers run a task with `docker_api`.
         (node.role, node.spec.role) = (NodeRole::Manager, NodeRole::Manager);
         let description = &mut node.description;
-        description.level = if description.hostname == "old" { 9 } else { crate::FEATURE_LEVEL };
         description.advertise(&["wasip2"], &["command", "http"], &[]);
         if description.hostname == "off" {
             description.add_capability(capability::NO_EXEC);

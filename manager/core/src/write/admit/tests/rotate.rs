@@ -116,7 +116,6 @@ fn names_that_people_made_up_are_passed_over_and_old_versions_are_forgotten() {
 /// A swarm that records owners, with objects of the stack `shop` and of others.
 fn shared() -> Cluster {
     let mut cluster = cluster("node n1\nsecret key\nsvc web secret=key");
-    cluster.apply(vec![Change::Level(2)]);
     let mut make = |stack: Option<&str>, name: &str, labels: &[(&str, &str)]| {
         let mut spec = secret_spec(name, "hush");
         let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
@@ -207,7 +206,6 @@ fn a_deploy_leaves_what_was_rotated_by_hand_unless_its_file_has_the_content() {
 #[test]
 fn a_deploy_does_not_bring_back_content_that_a_rotation_replaced() {
     let mut cluster = cluster("node n1");
-    cluster.apply(vec![Change::Level(FEATURE_LEVEL)]);
     // Returns the content that the service gets, and the number of warnings.
     let deploy = |cluster: &mut Cluster, content: &str| {
         let request = StackRequest {

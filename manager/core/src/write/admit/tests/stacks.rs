@@ -443,7 +443,6 @@ fn a_deploy_keeps_the_password_from_the_web_uis_form() {
         ("todo_api", "a.test/api,b.test/api", "todo_ui-login-1 -"),
     ] {
         let mut cluster = cluster("node n1");
-        cluster.apply(vec![Change::Level(FEATURE_LEVEL)]);
         deploy(&mut cluster, with_routes("todo_web", stored));
         let summary = deploy(&mut cluster, with_routes(name, routes));
         assert_eq!(summary.ends_with("\n0 changes\n"), routes == same, "{summary}");

@@ -18,7 +18,6 @@ mod runs;
 mod tests;
 pub mod volumes;
 
-use skep_api::levels::{STACK_RESTORE_LEVEL, VOLUME_RECORDS_LEVEL};
 use skep_api::{Error, ErrorKind, Node, NodeState, Result, STACK_LABEL, Task, TaskState, Time};
 
 pub(crate) use self::finish::release;
@@ -60,7 +59,7 @@ impl StackRestore {
         stack: &'a str,
     ) -> impl Iterator<Item = (&'a str, &'a Node)> {
         let may_write = |task: &&Task| {
-            // No record has the tasks that were orphaned below this feature level.
+            // No record has the tasks that were orphaned below feature level 9.
             let is_orphan = task.status.state == TaskState::Orphaned
                 && task.node.is_some_and(|node| view.is_lost(node));
             is_orphan || stop::may_write(task) || crate::query::owned_slot::has_grant(view, task)
@@ -76,6 +75,8 @@ impl StackRestore {
     }
 
     fn check_nodes(&self, view: &View, stack: &str) -> Result<()> {
+        self.writers(view, stack)
+            .try_for_each(|(_, node)| crate::query::held::check(view, node.id))?;
         let offline = self.writers(view, stack).find(|it| it.1.status.state == NodeState::Down);
         let Some((name, node)) = offline else { return Ok(()) };
         let host = &node.description.hostname;
@@ -87,7 +88,6 @@ impl StackRestore {
 
 /// Admits stopping a stack, or taking over its restore. Returns the new attempt.
 pub fn admit_begin(view: &View, stack: &str, mut order: Order) -> Result<(Vec<Change>, u64)> {
-    crate::query::capabilities::check_level(view, "a restore by the leader", STACK_RESTORE_LEVEL)?;
     let texts = [&order.to, &order.command].into_iter().chain(&order.abandon);
     let bytes = texts.map(String::len).sum::<usize>();
     if bytes > TEXT_BYTES_MAX {
@@ -106,7 +106,6 @@ pub fn admit_begin(view: &View, stack: &str, mut order: Order) -> Result<(Vec<Ch
         check_jobs(view, stack)?;
     }
     check_pins(view, stack)?;
-    order.images.retain(|_| view.level() >= VOLUME_RECORDS_LEVEL);
     let restore = StackRestore {
         attempt: view.version(),
         order,

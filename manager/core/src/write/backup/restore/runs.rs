@@ -12,7 +12,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use skep_api::levels::STACK_RESTORE_LEVEL;
 use skep_api::{
     CollectMap, Dependency, Id, Mode, MountKind, Node, RestartCondition, Service, ServiceSpec,
     Task, TaskState, Time,
@@ -23,6 +22,9 @@ use crate::query::nodes::is_meant_for;
 use crate::query::{depends_on, migration, rollout};
 use crate::state::{Completed, View};
 use crate::write::admit::rollout::spec_to_restore;
+
+/// The feature level from which a backup has a state from the end of each migration.
+const MIGRATION_ENDS_SINCE: u32 = 9;
 
 /// The completed tasks that one pass creates for a job. A larger one is switched off.
 const COMPLETIONS_MAX: u64 = 10_000;
@@ -146,8 +148,7 @@ fn run(view: &View, service: &Service, awaited: &BTreeSet<Id<Service>>) -> Optio
         && slot_count(spec)
             .is_none_or(|all| all <= COMPLETIONS_MAX && (runs_once || done.len() as u64 >= all));
     if !is_complete {
-        // Earlier releases did not upload the state when such a migration ended.
-        let is_known = view.level() >= STACK_RESTORE_LEVEL || service.job.is_some();
+        let is_known = view.level() >= MIGRATION_ENDS_SINCE || service.job.is_some();
         let is_migrating = is_migration
             && is_known
             && !migration::has_failed(view, service)

@@ -1,5 +1,4 @@
 use skep_api::ServiceSpec;
-use skep_api::levels::STACK_RESTORE_LEVEL;
 
 use super::*;
 use crate::state::Orphans;
@@ -23,7 +22,6 @@ fn deploy(swarm: &mut Cluster, file: &str) {
 
 fn shop(file: &str) -> Cluster {
     let mut swarm = cluster("node n1");
-    swarm.apply(vec![Change::Level(STACK_RESTORE_LEVEL)]);
     deploy(&mut swarm, file);
     swarm
 }

@@ -3,13 +3,10 @@
 use skep_api::Service;
 
 use crate::tests::{Cluster, cluster, service_spec};
-use crate::{
-    Change, Event, FEATURE_LEVEL, Happened, Key, admit_create_service, cpu_demand, demand, tell,
-};
+use crate::{Event, Happened, Key, admit_create_service, cpu_demand, demand, tell};
 
 fn autoscaled(policy: &str) -> Cluster {
     let mut swarm = cluster("node n1");
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     swarm.run(&format!("svc web label=skep.autoscale:{policy}\nrun"));
     swarm
 }

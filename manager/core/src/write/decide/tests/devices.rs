@@ -10,7 +10,6 @@ const PORT: &str = "label=skep.devices:/a";
 /// Runs a script whose lines may also be `node NAME serial=PATH|PATH,PATH`.
 fn swarm(script: &str) -> Cluster {
     let mut swarm = cluster("");
-    swarm.apply(vec![Change::Level(6)]);
     for line in script.lines() {
         let (line, ports) = line.split_once(" serial=").unwrap_or((line, ""));
         swarm.run(line);
@@ -65,7 +64,6 @@ fn a_task_that_waits_for_a_bus_device_names_no_serial_port() {
     const SPI: &str = "/dev/spidev0.0";
     for mode in ["replicas=1", "mode=global"] {
         let mut swarm = swarm(&format!("node n1 serial={SPI}"));
-        swarm.apply(vec![Change::Level(9)]);
         for name in ["first", "second"] {
             swarm.run(&format!("svc {name} {mode} label=skep.devices:{SPI}\nrun"));
         }

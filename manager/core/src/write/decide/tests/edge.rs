@@ -4,13 +4,12 @@ use skep_api::TaskState::{Ready, Running, Shutdown};
 use skep_api::{ExitInfo, TaskState, TaskStatus, UpdateState};
 
 use crate::tests::{Cluster, cluster};
-use crate::{Change, FEATURE_LEVEL, is_up_to_date};
+use crate::{Change, is_up_to_date};
 
 const STAYS: &str = "label=skep.stay_on_disconnect:true";
 
 fn running(script: &str) -> Cluster {
     let mut swarm = cluster("node n1");
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     swarm.run(&format!("{script}\nrun"));
     swarm
 }
@@ -66,7 +65,6 @@ fn a_server_that_traps_returns_at_once_unless_it_keeps_failing_at_its_start() {
         ("", true, [0; 5]),
     ] {
         let mut swarm = running(&format!("svc web {service}"));
-        swarm.apply(vec![Change::Level(crate::FEATURE_LEVEL)]);
         let delays = [1, 1, 9, 10, 10].map(|ran| {
             swarm.run(&format!("wait {ran}"));
             let (task, exit) = (swarm.find("web.1").id, Some(ExitInfo { code: 134 }));

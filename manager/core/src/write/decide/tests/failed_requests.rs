@@ -3,10 +3,9 @@
 use skep_api::{LatestRequests, RequestOutcomes, Workload, WorkloadKind};
 
 use crate::state::{NodeFaults, RequestFindings};
-use crate::tests::{Cluster, cluster, service_spec};
+use crate::tests::{Cluster, cluster};
 use crate::{
-    Change, Object, Promotion, RequestTally, RolloutStatus, admit_create_service,
-    admit_promote_rollout, rollout_status,
+    Change, Object, Promotion, RequestTally, RolloutStatus, admit_promote_rollout, rollout_status,
 };
 
 const CANARY: &str = r#"{"count":1,"watch":"10s"}"#;
@@ -20,13 +19,12 @@ struct Staged {
 }
 
 impl Staged {
-    fn new(level: u32, stage: &str) -> Self {
-        Self::with(level, &format!("label=skep.rollout:[{stage}]"))
+    fn new(stage: &str) -> Self {
+        Self::with(&format!("label=skep.rollout:[{stage}]"))
     }
 
-    fn with(level: u32, settings: &str) -> Self {
+    fn with(settings: &str) -> Self {
         let mut swarm = cluster("node n1");
-        swarm.apply(vec![Change::Level(level)]);
         swarm.run(&format!("svc web replicas=4 {settings}\nrun"));
         swarm.run("update web image=web:2\nrun");
         let mut web = swarm.view().service_named("web").unwrap().clone();
@@ -78,7 +76,7 @@ fn a_canary_fails_on_the_errors_that_the_previous_version_does_not_have() {
         ((40, 40), (40, 40), (0, 9000), "watching"),
         ((40, 100), (0, 100), (5000, 9000), "paused"),
     ] {
-        let mut staged = Staged::new(7, CANARY);
+        let mut staged = Staged::new(CANARY);
         staged.report("web.1", new, (0, 0));
         staged.report("web.2", previous, earlier);
         assert_eq!(staged.after(3).state, expected, "{new:?} {previous:?} {earlier:?}");
@@ -88,7 +86,7 @@ fn a_canary_fails_on_the_errors_that_the_previous_version_does_not_have() {
 #[test]
 fn a_version_that_answers_nothing_holds_its_update_and_then_fails() {
     for answers in [true, false] {
-        let mut update = Staged::with(11, "update.parallelism=0 update.monitor=5");
+        let mut update = Staged::with("update.parallelism=0 update.monitor=5");
         update.unanswered = 20;
         update.report("web.1", (0, 0), (0, 0));
         assert_eq!(update.after(30).state, "updating");
@@ -107,7 +105,7 @@ fn a_version_that_answers_nothing_holds_its_update_and_then_fails() {
 fn an_outage_that_only_the_last_previous_task_has_seen_fails_nothing() {
     let latest =
         |failed: u32| (0..63).fold(LatestRequests::default(), |it, at| it.with(at >= 63 - failed));
-    let mut staged = Staged::new(7, r#"{"count":3,"watch":"10s"}"#);
+    let mut staged = Staged::new(r#"{"count":3,"watch":"10s"}"#);
     for stopped in ["web.1/a", "web.2/a", "web.3/a"] {
         staged.report_with(stopped, [(0, 10), (0, 900)], latest(0));
     }
@@ -119,7 +117,6 @@ fn an_outage_that_only_the_last_previous_task_has_seen_fails_nothing() {
 #[test]
 fn a_server_is_watched_once_the_clients_of_its_predecessor_have_come() {
     let mut swarm = cluster("node n1");
-    swarm.apply(vec![Change::Level(11)]);
     swarm.run("svc web update.order=start-first update.monitor=5\nrun\nupdate web env=A=1\ndecide");
     swarm.run("state web.1 running\ndecide");
     let (old, mut tally) = (swarm.find("web.1/a"), RequestTally::default());
@@ -138,7 +135,7 @@ fn a_server_is_watched_once_the_clients_of_its_predecessor_have_come() {
 
 #[test]
 fn failures_that_are_spread_over_the_canaries_add_up() {
-    let mut staged = Staged::new(7, r#"{"count":3,"watch":"10s"}"#);
+    let mut staged = Staged::new(r#"{"count":3,"watch":"10s"}"#);
     for (task, failed) in [("web.1", 3), ("web.2", 3), ("web.3", 0)] {
         staged.report(task, (failed, 3), (0, 0));
     }
@@ -152,14 +149,14 @@ fn failures_that_are_spread_over_the_canaries_add_up() {
 
 #[test]
 fn failures_at_the_end_of_the_watch_and_the_baseline_outlast_the_leader() {
-    let mut staged = Staged::new(7, CANARY);
+    let mut staged = Staged::new(CANARY);
     staged.after(11);
     staged.report("web.1", (40, 40), (0, 0));
     staged.tally = RequestTally::default();
     let status = staged.after(9);
     assert_eq!((status.state, status.stage), ("paused", Some(0)));
 
-    let mut staged = Staged::new(7, CANARY);
+    let mut staged = Staged::new(CANARY);
     staged.report("web.1/a", (0, 0), (40, 40));
     staged.tally = RequestTally::default();
     staged.report("web.1", (40, 40), (0, 0));
@@ -168,7 +165,7 @@ fn failures_at_the_end_of_the_watch_and_the_baseline_outlast_the_leader() {
 
 #[test]
 fn a_stage_that_awaits_its_promotion_still_fails() {
-    let mut staged = Staged::new(7, r#"{"count":1,"manual":true}"#);
+    let mut staged = Staged::new(r#"{"count":1,"manual":true}"#);
     assert_eq!(staged.after(60).state, "awaiting_promotion");
     staged.report("web.1", (40, 40), (0, 0));
     assert!(staged.promote(Promotion::AfterPass).is_err());
@@ -179,16 +176,10 @@ fn a_stage_that_awaits_its_promotion_still_fails() {
 }
 
 #[test]
-fn requests_are_not_judged_without_a_limit_or_below_their_level() {
-    let unlimited = r#"{"count":1,"max_failed_requests":"100%"}"#;
-    for (level, stage) in [(7, unlimited), (6, CANARY)] {
-        let mut staged = Staged::new(level, stage);
-        staged.report("web.1", (40, 40), (0, 0));
-        assert_eq!(staged.after(13).stage, Some(1));
-        let spec = service_spec("api", &[&format!("label=skep.rollout:[{unlimited}]")]);
-        let admitted = admit_create_service(&staged.swarm.view(), spec, &mut staged.swarm.ids);
-        assert_eq!(admitted.is_ok(), level == 7);
-    }
+fn requests_are_not_judged_without_a_limit() {
+    let mut staged = Staged::new(r#"{"count":1,"max_failed_requests":"100%"}"#);
+    staged.report("web.1", (40, 40), (0, 0));
+    assert_eq!(staged.after(13).stage, Some(1));
 }
 
 /// The last requests of a task: `failed` failures, before `good` successes.
@@ -206,7 +197,7 @@ fn an_update_without_stages_follows_its_failure_action() {
         ("update.action=continue", 40, "completed"),
         ("update.ratio=0.25", 40, "completed"),
     ] {
-        let mut update = Staged::with(11, settings);
+        let mut update = Staged::with(settings);
         update.after(4);
         update.report("web.1", (failed, 40), (0, 0));
         update.after(2);
@@ -217,7 +208,7 @@ fn an_update_without_stages_follows_its_failure_action() {
 #[test]
 fn an_outage_that_began_just_before_the_update_fails_nothing() {
     for (failed_before, expected) in [(4, "completed"), (0, "paused")] {
-        let mut update = Staged::with(11, "");
+        let mut update = Staged::with("");
         update.report_with("web.1/a", [(0, 0), (4, 9000)], latest(failed_before, 0));
         update.report_with("web.1", [(400, 400), (0, 0)], latest(63, 0));
         update.after(2);
@@ -227,12 +218,12 @@ fn an_outage_that_began_just_before_the_update_fails_nothing() {
 
 #[test]
 fn a_task_that_has_recovered_is_cleared_and_only_then_can_its_update_resume() {
-    let mut update = Staged::with(11, "");
+    let mut update = Staged::with("");
     update.report_with("web.1", [(20, 20), (0, 0)], latest(20, 0));
     update.report_with("web.1", [(20, 60), (0, 0)], latest(20, 40));
     assert_eq!(update.after(9).state, "completed");
 
-    let mut update = Staged::with(11, "");
+    let mut update = Staged::with("");
     update.report_with("web.1", [(20, 20), (0, 0)], latest(20, 0));
     assert_eq!(update.after(2).message, "update paused because 20 of 20 requests failed");
     update.swarm.run("update web image=web:2\nrun");
@@ -252,7 +243,6 @@ fn a_fault_of_the_previous_version_stops_no_task_of_a_rotation() {
         (false, "replicas=2", (false, false)),
     ] {
         let mut swarm = cluster("node n1\nsecret key\nsvc web port=80:80\nrun");
-        swarm.apply(vec![Change::Level(crate::FEATURE_LEVEL)]);
         let (task, mut faults) = (swarm.find("web.1"), NodeFaults::default());
         faults.unreachable_ports.extend(was_closed.then_some(task.id));
         swarm.apply(Vec::from_iter(faults.admit(&swarm.view(), task.node.unwrap()).unwrap()));

@@ -3,11 +3,10 @@
 use skep_api::{SecretBytes, Service, TaskState, UpdateState, Workload, WorkloadKind};
 
 use crate::tests::{Cluster, cluster};
-use crate::{Change, FEATURE_LEVEL, Object, admit_rotate_secret};
+use crate::{Change, Object, admit_rotate_secret};
 
 fn deployed(settings: &str) -> Cluster {
     let mut swarm = cluster("node n1\nnode n2\nsecret key");
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     swarm.run(&format!("svc web {settings}\nrun"));
     swarm
 }

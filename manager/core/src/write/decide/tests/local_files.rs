@@ -3,8 +3,8 @@
 use skep_api::{BLOBS_DIRECTORY, Mode};
 
 use super::volumes::place;
+use crate::admit_create_service;
 use crate::tests::{cluster, service_spec};
-use crate::{Change, FEATURE_LEVEL, admit_create_service};
 
 #[test]
 fn a_standalone_task_returns_to_its_files() {
@@ -29,7 +29,6 @@ fn replicas_share_the_node_of_their_blobs() {
     for (volume, replicas, nodes) in [("blobs", 1, 1), ("blobs", 3, 1), ("b-{{.Task.Slot}}", 3, 3)]
     {
         let mut swarm = cluster("node n1\nnode n2\nnode n3");
-        swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
         let mut spec = service_spec("web", &[&format!("volume={volume}")]);
         BLOBS_DIRECTORY.clone_into(&mut spec.task.component.mounts[0].target);
         spec.mode = Mode::Replicated { replicas };

@@ -3,7 +3,7 @@
 use skep_api::{IdGen, TaskState, UpdateState};
 
 use crate::tests::{Cluster, cluster, service_spec};
-use crate::{Change, FEATURE_LEVEL, StackRequest, admit_stack};
+use crate::{Change, StackRequest, admit_stack};
 
 const WAITS: &str = "label=skep.depends_on:migrate:completed_successfully";
 /// A migration as a one-shot service and as a job, each with the name of its task.
@@ -13,7 +13,6 @@ const KINDS: [(&str, &str); 2] =
 /// Two replicas of `web:1` that run after a first migration.
 fn deployed(migration: &str, task: &str, web: &str) -> Cluster {
     let mut swarm = cluster("node n1\nnode n2");
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     swarm.run(&format!(
         "svc migrate {migration}\nsvc web replicas=2 {WAITS} {web}\nrun\nstate {task} complete\nrun"
     ));

@@ -3,35 +3,22 @@
 use skep_api::TaskState;
 
 use super::volumes::{id, place, report, set_affinity, warning};
+use crate::Change;
 use crate::query::moves::hostname;
 use crate::state::{OldVolume, Volume, VolumeHome, VolumeMove};
 use crate::tests::{Cluster, cluster};
 use crate::write::volumes::moves::{
     Load, MoveRequest, Transfer, admit_cancel, admit_move, conclude, due,
 };
-use crate::{Change, FEATURE_LEVEL, Object};
 
 /// Three nodes of this release, on which services prefer their volumes. `db.1` has run on n3 with the volume `data`.
 pub(super) fn swarm(settings: &str) -> Cluster {
-    swarm_at(FEATURE_LEVEL, settings)
-}
-
-pub(super) fn swarm_at(level: u32, settings: &str) -> Cluster {
     let mut swarm = cluster("node n1 pause\nnode n2 pause\nnode n3");
-    swarm.apply(vec![Change::Level(level)]);
     set_affinity(&mut swarm, Some(false));
-    for node in ["n1", "n2", "n3"] {
-        set_level(&mut swarm, node, level);
-    }
+    swarm.run("node n1 upgraded\nnode n2 upgraded\nnode n3 upgraded");
     swarm.run(&format!("svc db volume=data {settings}"));
     play(&mut swarm, "run; holds n3 data; node n1 active; node n2 active");
     swarm
-}
-
-pub(super) fn set_level(swarm: &mut Cluster, node: &str, level: u32) {
-    let mut node = swarm.view().find_node(node).unwrap().clone();
-    node.description.level = level;
-    swarm.apply(vec![Change::Update(Object::Node(node))]);
 }
 
 /// Admits the arguments of `skep volume move`.
@@ -67,7 +54,6 @@ pub(super) fn play(swarm: &mut Cluster, script: &str) {
             ["abandon", ref node @ ..] => {
                 swarm.apply(crate::admit_abandon(&view, "data", node.first().copied()).unwrap().0);
             }
-            ["released", node] => set_level(swarm, node, 8),
             ["move" | "skep", ..] => swarm.apply(request(swarm, line).unwrap()),
             ["cancel"] => swarm.apply(admit_cancel(&view, "data", None).unwrap().0),
             ["require"] => {
@@ -128,7 +114,6 @@ fn a_task_runs_only_where_its_data_is_however_its_move_goes() {
         ("node n3 drain; check; node n1 down; copy", "n2", 0),
         ("node n3 drain; fail; fail; wait 60; copy", "n1", 0),
         ("node n3 drain; fail; fail; node n3 active", "n3", 0),
-        ("released n1; released n2; node n3 drain; node n3 down; node n3 ready", "n3", 1),
         ("update db replicas=0; node n3 drain; copy; node n3 down; update db replicas=1", "n1", 0),
         ("rm db; node n3 drain; svc db volume=data; copy", "n1", 0),
         ("rm db; move data n2; copy; node n2 down; svc db volume=data", "n2, which is down", 1),

@@ -9,7 +9,6 @@ const SITE: &str = "env=SITE={{.Node.Labels.site}}";
 
 fn swarm(settings: &str) -> Cluster {
     let mut swarm = cluster("node a label.site=barn\nnode b label.site=well");
-    swarm.apply(vec![Change::Level(7)]);
     swarm.run(&format!("svc m {SITE} {settings}\nrun"));
     swarm
 }
@@ -101,13 +100,11 @@ fn a_config_that_reads_the_whole_map_follows_every_label() {
 #[test]
 fn node_labels_are_refused_where_they_cannot_work() {
     let repeated = format!("env=A={}", "{{.Node.Labels.a}}".repeat(257));
-    for (level, setting, reason) in [
-        (6, SITE, "needs feature level 7"),
-        (7, "volume={{.Node.Labels.site}}", "cannot use .Node.Labels"),
-        (7, repeated.as_str(), "bytes of labels"),
+    for (setting, reason) in [
+        ("volume={{.Node.Labels.site}}", "cannot use .Node.Labels"),
+        (repeated.as_str(), "bytes of labels"),
     ] {
         let mut swarm = cluster("");
-        swarm.apply(vec![Change::Level(level)]);
         let spec = service_spec("m", &[setting]);
         let error = admit_create_service(&swarm.view(), spec, &mut swarm.ids).unwrap_err();
         assert!(error.message.contains(reason), "{error}");

@@ -6,7 +6,7 @@ use expect_test::expect;
 use skep_api::{Task, TaskState, Workload, WorkloadKind};
 
 use crate::tests::{Cluster, check, cluster};
-use crate::{Change, FEATURE_LEVEL, Object, decide_with, grant};
+use crate::{Change, Object, decide_with, grant};
 
 const DRAINED: &str = "node n1
     svc web update.order=start-first
@@ -84,13 +84,12 @@ fn a_scale_down_stops_idle_tasks_first() {
 }
 
 /// A running service of this kind, on a node of this feature level.
-fn serving(kind: WorkloadKind, level: u32) -> Cluster {
+fn serving(kind: WorkloadKind) -> Cluster {
     let mut swarm = cluster("node n1\nsvc web update.order=start-first\nrun");
     let view = swarm.view();
     let mut service = view.service_named("web").unwrap().clone();
     service.workload = Some(Workload { kind, platform: String::new(), needs: Vec::new() });
     let mut node = view.find_node("n1").unwrap().clone();
-    node.description.level = level;
     node.description.advertise(&["wasip2"], &[], &[]);
     swarm.apply(vec![Change::Update(Object::Service(service)), Change::Update(Object::Node(node))]);
     swarm
@@ -100,17 +99,15 @@ fn serving(kind: WorkloadKind, level: u32) -> Cluster {
 fn a_task_that_a_planned_change_stops_has_time_to_finish() {
     use WorkloadKind::{Command, Http};
     let scale_down = "update web replicas=0\ndecide";
-    for (kind, level, script, seconds) in [
-        (Http, 4, scale_down, 300),
-        (Command, FEATURE_LEVEL, scale_down, 300),
-        // This node would let an idle command linger.
-        (Command, 4, scale_down, 10),
-        (Http, 4, "node n2\nnode n1 drain\ndecide\nstate web.1 running\ndecide", 300),
-        (Http, 4, "node n1 drain\ndecide", 10),
-        (Http, 4, "update web replicas=0\ndecide\nupdate web env=A=1\ndecide", 10),
-        (Http, 4, "update web replicas=0\ndecide\nrm web\ndecide", 10),
+    for (kind, script, seconds) in [
+        (Http, scale_down, 300),
+        (Command, scale_down, 300),
+        (Http, "node n2\nnode n1 drain\ndecide\nstate web.1 running\ndecide", 300),
+        (Http, "node n1 drain\ndecide", 10),
+        (Http, "update web replicas=0\ndecide\nupdate web env=A=1\ndecide", 10),
+        (Http, "update web replicas=0\ndecide\nrm web\ndecide", 10),
     ] {
-        let mut swarm = serving(kind, level);
+        let mut swarm = serving(kind);
         let id = swarm.find("web.1").id;
         swarm.run(script);
         let view = swarm.view();

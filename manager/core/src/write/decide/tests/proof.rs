@@ -1,14 +1,13 @@
 //! An update completes only once its version has run.
 
 use crate::tests::{Cluster, cluster};
-use crate::{Change, FEATURE_LEVEL, explain_service, rollout_status};
+use crate::{Change, explain_service, rollout_status};
 
 const UPDATE: &str = "update web image=web@2\ndecide";
 const STAYS: &str = "label=skep.stay_on_disconnect:true";
 
 fn deployed(settings: &str) -> Cluster {
     let mut swarm = cluster("node n1");
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     swarm.run(&format!("svc web image=web@1 update.action=rollback {settings}\nrun\nwait 60\nrun"));
     swarm
 }

@@ -3,11 +3,10 @@
 use skep_api::{Schedule, ScheduleStatus, TaskState};
 
 use crate::tests::{Cluster, cluster, service_spec};
-use crate::{Change, Dirty, FEATURE_LEVEL, admit_create_service, decide, schedule_status};
+use crate::{Dirty, admit_create_service, decide, schedule_status};
 
 fn create(settings: &[&str], schedule: &str) -> skep_api::Result<Cluster> {
     let mut swarm = cluster("node n1");
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     let mut spec = service_spec("job", settings);
     spec.labels.insert(Schedule::LABEL.to_owned(), schedule.to_owned());
     let admitted = admit_create_service(&swarm.view(), spec, &mut swarm.ids)?;
@@ -141,43 +140,6 @@ proptest::proptest! {
 }
 
 /// Upgrades or downgrades the node `n1`.
-fn set_level(swarm: &mut Cluster, level: u32) {
-    let mut node = swarm.view().find_node("n1").unwrap().clone();
-    node.description.level = level;
-    node.description.advertise(&["wasip2"], &["command", "http"], &[]);
-    swarm.apply(vec![Change::Update(crate::Object::Node(node))]);
-}
-
-#[test]
-fn a_run_belongs_to_the_managers_or_to_the_node_and_never_to_both() {
-    let mut swarm = scheduled(&["mode=global-job"], "");
-    for (level, script, expected, standing) in [
-        (8, "wait 200", "[running] 1", 0),
-        (9, "wait 1", "[running] 1", 0),
-        (9, "state job.n1 complete", "[complete] 1", 1),
-        (9, "wait 600; node n1 down; wait 90000; node n1 ready", "[complete] 1", 1),
-        (9, "node n2; wait 600", "[complete running] 2", 1),
-        (8, "wait 1; state job.n2 complete", "[complete complete] 0", 0),
-        (8, "wait 600", "[complete complete running] 2", 0),
-    ] {
-        set_level(&mut swarm, level);
-        assert_eq!(after(&mut swarm, script), expected, "{script}");
-        let count = swarm.view().tasks().filter(|it| it.is_standing() && it.is_wanted()).count();
-        assert_eq!(count, standing, "{script}");
-    }
-}
-
-#[test]
-fn a_job_whose_runs_are_all_replaced_is_handed_over() {
-    let mut swarm = scheduled(&["mode=global-job"], r#", "overlap": "replace""#);
-    set_level(&mut swarm, 8);
-    assert_eq!(after(&mut swarm, "wait 200; state job.n1 running"), "[running] 1");
-    set_level(&mut swarm, 9);
-    // The second run is the node's, so managers skip it.
-    assert_eq!(after(&mut swarm, "wait 600"), "[replaced skipped] 1");
-    assert!(swarm.view().tasks().any(|task| task.is_standing() && task.is_wanted()));
-}
-
 #[test]
 fn only_a_node_with_a_standing_task_reports_runs_and_they_go_with_the_job() {
     let mut swarm = scheduled(&["mode=global-job"], "");
@@ -188,7 +150,6 @@ fn only_a_node_with_a_standing_task_reports_runs_and_they_go_with_the_job() {
     };
     let failed = r#"{"status": {"runs": [{"due": 1, "state": "failed"}]}}"#;
     assert!(report(&swarm, failed).unwrap().is_none());
-    set_level(&mut swarm, 9);
     swarm.run("run");
     assert!(report(&swarm, "{").is_err());
     swarm.apply(Vec::from_iter(report(&swarm, failed).unwrap()));

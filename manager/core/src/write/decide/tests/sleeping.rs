@@ -1,13 +1,12 @@
 use expect_test::expect;
 
+use crate::demand;
 use crate::state::Change;
 use crate::tests::{Cluster, cluster};
-use crate::{FEATURE_LEVEL, demand};
 
 /// A swarm whose managers all support scale-to-zero, and one node.
 fn swarm(services: &str) -> Cluster {
     let mut swarm = cluster("node n1\nhistory 1");
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     swarm.run(services);
     swarm.run("run");
     swarm

@@ -7,7 +7,7 @@ use crate::state::{FailingCron, ServiceTriggers, TriggerStatus};
 use crate::tests::{Cluster, cluster, service_spec};
 use crate::write::admit::failing_cron::admit_cron_outcomes;
 use crate::write::triggers::grant;
-use crate::{Change, FEATURE_LEVEL, Object, admit_create_service, note_triggers, wake_at};
+use crate::{Change, Object, admit_create_service, note_triggers, wake_at};
 
 const HOURLY: &str = "0 0 * * * *";
 const FAILED: &str = "job-failed: the last cron run of component tick (0 0 * * * *) failed";
@@ -19,9 +19,8 @@ fn summary(expression: &str) -> TriggerSummary {
     summary
 }
 
-fn create(level: u32, settings: &str, expression: &str) -> skep_api::Result<Cluster> {
+fn create(settings: &str, expression: &str) -> skep_api::Result<Cluster> {
     let mut swarm = cluster("node n1\nnode n2");
-    swarm.apply(vec![Change::Level(level)]);
     let spec = service_spec("app", &Vec::from_iter(settings.split_whitespace()));
     let view = swarm.view();
     let mut changes = admit_create_service(&view, spec, &mut swarm.ids)?.changes;
@@ -77,7 +76,7 @@ fn listed(swarm: &mut Cluster, script: &str) -> Vec<String> {
 
 #[test]
 fn a_session_passes_to_the_successor_when_the_old_task_is_told_to_stop() {
-    let mut swarm = create(FEATURE_LEVEL, "update.order=start-first", "").unwrap();
+    let mut swarm = create("update.order=start-first", "").unwrap();
     assert_eq!(sessions(&mut swarm, "run"), "1:1*");
     assert_eq!(sessions(&mut swarm, "update app env=A=1; decide"), "1:1* 1:");
     assert_eq!(sessions(&mut swarm, "state app.1 running; decide"), "1:> 1:1*");
@@ -85,7 +84,7 @@ fn a_session_passes_to_the_successor_when_the_old_task_is_told_to_stop() {
 
 #[test]
 fn the_primary_sweeps_the_sessions_of_removed_slots_until_they_expire() {
-    let mut swarm = create(FEATURE_LEVEL, "replicas=3", "").unwrap();
+    let mut swarm = create("replicas=3", "").unwrap();
     assert_eq!(sessions(&mut swarm, "update app replicas=0; run"), "");
     assert_eq!(sessions(&mut swarm, "update app replicas=1; decide"), "1:");
     assert_eq!(sessions(&mut swarm, "run; lead; run"), "1:1*23");
@@ -99,8 +98,7 @@ fn the_primary_sweeps_the_sessions_of_removed_slots_until_they_expire() {
 
 #[test]
 fn a_session_whose_node_is_down_is_swept_even_if_its_task_stays() {
-    let mut swarm =
-        create(FEATURE_LEVEL, "replicas=2 label=skep.stay_on_disconnect:true", "").unwrap();
+    let mut swarm = create("replicas=2 label=skep.stay_on_disconnect:true", "").unwrap();
     let node = swarm.find("app.2").node.unwrap();
     let name = swarm.view().node(node).unwrap().description.hostname.clone();
     assert_eq!(sessions(&mut swarm, &format!("node {name} down; run")), "1:1*2 2:2");
@@ -108,7 +106,7 @@ fn a_session_whose_node_is_down_is_swept_even_if_its_task_stays() {
 
 #[test]
 fn a_cron_run_goes_to_one_task_once_and_waits_for_a_running_one() {
-    let mut swarm = create(FEATURE_LEVEL, "replicas=3", "5/30 * * * * *").unwrap();
+    let mut swarm = create("replicas=3", "5/30 * * * * *").unwrap();
     assert_eq!(wake_at(&swarm.view()).unwrap().0, Time::from_secs(1025));
     assert!(runs(&mut swarm, "wait 24; run").is_empty());
     assert_eq!(runs(&mut swarm, "wait 1; run; lead; run; wait 30; run"), [1025, 1055]);
@@ -120,8 +118,7 @@ fn a_cron_run_goes_to_one_task_once_and_waits_for_a_running_one() {
 
 #[test]
 fn a_cron_run_wakes_its_service() {
-    let mut swarm =
-        create(FEATURE_LEVEL, "label=skep.scale_to_zero:idle=60s", "0 0 * * * *").unwrap();
+    let mut swarm = create("label=skep.scale_to_zero:idle=60s", "0 0 * * * *").unwrap();
     swarm.run("wait 600\nrun");
     assert_eq!(swarm.view().tasks().count(), 0);
     assert_eq!(wake_at(&swarm.view()).unwrap().0, Time::from_secs(3600));
@@ -130,7 +127,7 @@ fn a_cron_run_wakes_its_service() {
 
 #[test]
 fn a_failed_cron_run_is_a_problem_until_a_run_succeeds() {
-    let mut swarm = create(FEATURE_LEVEL, "", HOURLY).unwrap();
+    let mut swarm = create("", HOURLY).unwrap();
     assert!(listed(&mut swarm, "wait 2600; run").is_empty());
     let old = swarm.find("app.1");
     assert!(!report(&mut swarm, &old, HOURLY, false));
@@ -150,7 +147,7 @@ fn a_failed_cron_run_is_listed_while_its_service_sleeps_but_not_once_it_is_stopp
         ("label=skep.scale_to_zero:idle=60s", "wait 600; run", &[FAILED][..]),
         ("", "update app replicas=0; run", &[][..]),
     ] {
-        let mut swarm = create(FEATURE_LEVEL, settings, HOURLY).unwrap();
+        let mut swarm = create(settings, HOURLY).unwrap();
         swarm.run("wait 600\nrun\nwait 2000\nrun");
         let task = swarm.find("app.1");
         assert!(report(&mut swarm, &task, HOURLY, true));
@@ -162,30 +159,25 @@ fn a_failed_cron_run_is_listed_while_its_service_sleeps_but_not_once_it_is_stopp
 
 #[test]
 fn only_the_node_and_the_task_of_a_cron_run_can_report_it() {
-    for level in [7, 8] {
-        let mut swarm = create(level, "replicas=2", HOURLY).unwrap();
-        swarm.run("wait 2600\nrun");
-        let (runner, other) = (swarm.find("app.1"), swarm.find("app.2"));
-        let foreign = Task { node: other.node, ..runner.clone() };
-        assert!(!report(&mut swarm, &foreign, HOURLY, true));
-        assert!(!report(&mut swarm, &other, HOURLY, true));
-        assert!(!report(&mut swarm, &runner, "@daily", true));
-        assert_eq!(report(&mut swarm, &runner, HOURLY, true), level == 8);
-    }
+    let mut swarm = create("replicas=2", HOURLY).unwrap();
+    swarm.run("wait 2600\nrun");
+    let (runner, other) = (swarm.find("app.1"), swarm.find("app.2"));
+    let foreign = Task { node: other.node, ..runner.clone() };
+    assert!(!report(&mut swarm, &foreign, HOURLY, true));
+    assert!(!report(&mut swarm, &other, HOURLY, true));
+    assert!(!report(&mut swarm, &runner, "@daily", true));
+    assert!(report(&mut swarm, &runner, HOURLY, true));
 }
 
 #[test]
 fn a_service_that_cannot_have_its_triggers_is_refused() {
-    for (level, settings, expression, expected) in [
-        (5, "", "", "need feature level 6"),
-        (5, "label=skep.message_delivery:all", "", "skep.message_delivery needs feature level 6"),
-        (6, "mode=job:1/1", "* * * * * *", "cannot run as a job"),
-        (6, "label=skep.scale_to_zero:idle=60s", "", "cannot scale to zero"),
-        (6, "label=skep.event_timeout:1s", "", "needs feature level 7"),
-        (6, "", "0 0 24 * * * 2030", "the hour must be from 0 to 23, got 24"),
-        (6, "", "0 0 0 30 2 *", "it matches no date"),
+    for (settings, expression, expected) in [
+        ("mode=job:1/1", "* * * * * *", "cannot run as a job"),
+        ("label=skep.scale_to_zero:idle=60s", "", "cannot scale to zero"),
+        ("", "0 0 24 * * * 2030", "the hour must be from 0 to 23, got 24"),
+        ("", "0 0 0 30 2 *", "it matches no date"),
     ] {
-        let error = create(level, settings, expression).err().expect(expected);
+        let error = create(settings, expression).err().expect(expected);
         assert!(error.message.contains(expected), "{error}");
     }
 }
@@ -194,7 +186,7 @@ fn a_service_that_cannot_have_its_triggers_is_refused() {
 fn a_time_limit_needs_a_node_that_enforces_it() {
     for (limit, is_needed) in [("1s", true), ("0s", false)] {
         let label = format!("label=skep.event_timeout:{limit}");
-        let swarm = create(FEATURE_LEVEL, &label, "").unwrap();
+        let swarm = create(&label, "").unwrap();
         let view = swarm.view();
         let needs = crate::write::decide::filter::Filter::needs(&view, &swarm.find("app.1"));
         assert_eq!(needs.contains(&"event-timeout"), is_needed, "{limit}");

@@ -2,7 +2,7 @@
 
 use skep_api::{Mount, MountKind, ReportedVolume, TaskState, UpdateState, VolumeReport};
 
-use super::moves::{play, problem_kinds, set_level, swarm, swarm_at};
+use super::moves::{play, problem_kinds, swarm};
 use super::volumes::{id, place, report, warning};
 use crate::state::{OldVolume, Volume, VolumeHome};
 use crate::tests::{Cluster, service_spec};
@@ -291,7 +291,6 @@ fn a_drain_stops_a_task_only_for_a_node_that_can_run_it() {
     for (script, reason) in [
         ("node n2 pause; node n1 pause", "no other node is active"),
         ("update db constraint=node.hostname==n3", "n1 cannot run db: scheduling constraints"),
-        ("released n1; released n2", "n2 needs an upgrade"),
         ("update db replicas=3", "n1 has other data of that name"),
     ] {
         for settings in ["", "update.order=start-first"] {
@@ -479,6 +478,45 @@ fn a_stack_takes_back_only_its_own_volumes() {
     }
 }
 
+/// Replaces the records of volumes with those that a swarm of an earlier level has stored.
+fn store_as_level(swarm: &mut Cluster, level: u32) {
+    let view = swarm.view();
+    let mut changes = view.remove_records::<Volume>(|_, _| true);
+    for (_, volume) in view.all::<Volume>().filter(|_| level >= 6) {
+        let left = volume.earlier.iter().filter(|it| it.cause == crate::state::CopyCause::Left);
+        let home = serde_json::json!({
+            "node": volume.node, "hostname": volume.hostname, "volumes": [volume.name],
+            "since_ns": volume.slots.values().max(), "earlier": Vec::from_iter(left.map(|it| it.node)),
+        });
+        let home: VolumeHome = serde_json::from_value(home).unwrap();
+        changes.extend(volume.slots.keys().map(|key| view.put_record(key, "", &home)));
+        let old = OldVolume { successor: volume.node };
+        let keys = volume.predecessors().map(|node| crate::state::copy_key(&volume.name, node));
+        changes.extend(keys.map(|key| view.put_record(&key, "", &old)));
+    }
+    swarm.apply(changes);
+    let mut snapshot = swarm.view().snapshot();
+    snapshot.level = level;
+    swarm.store = crate::Store::restore(snapshot).unwrap();
+}
+
+#[test]
+fn the_first_pass_raises_the_level_and_leaves_a_task_with_its_data() {
+    for level in [0, 5, 6, 9] {
+        for write in ["", "update db env=A=1", "state db.1 failed"] {
+            let mut swarm = swarm("");
+            let task = swarm.find("db.1").id;
+            store_as_level(&mut swarm, level);
+            assert_eq!(copies(&swarm), "n3 current", "{level}");
+            swarm.run(&format!("{write}\nlead\nrun\nwait 60\nrun"));
+            let view = swarm.view();
+            assert_eq!((view.level(), view.all::<Volume>().count()), (FEATURE_LEVEL, 1));
+            assert_eq!(state(&swarm), "n3", "{level} {write}");
+            assert_eq!(swarm.find("db.1").id == task, write.is_empty(), "{level} {write}");
+        }
+    }
+}
+
 #[test]
 fn the_migration_keeps_the_current_copy_and_reports_what_it_cannot_tell() {
     for (script, expected, problems) in [
@@ -501,13 +539,11 @@ fn the_migration_keeps_the_current_copy_and_reports_what_it_cannot_tell() {
     ] {
         // Each cut stands for the loss of the leader after that many changes.
         for cut in 0..5 {
-            let mut swarm = swarm_at(9, "");
+            let mut swarm = swarm("");
             play(&mut swarm, script);
-            assert_eq!(swarm.view().all::<Volume>().count(), 0);
+            store_as_level(&mut swarm, 9);
             let before = copies(&swarm);
-            swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
-            set_level(&mut swarm, "n3", 9);
-            let mut changes = crate::query::volumes::released::migrate(&swarm.view());
+            let mut changes = crate::query::volumes::migrate::migrate(&swarm.view());
             changes.truncate(cut);
             swarm.apply(changes);
             assert_eq!(copies(&swarm), before, "{script}, {cut}");

@@ -4,10 +4,7 @@ use skep_api::{Id, Node, NodeCondition, ReportedVolume, TaskState, VolumeReport}
 
 use super::conditions::set_conditions;
 use crate::tests::{Cluster, cluster, service_spec};
-use crate::{
-    Change, Entry, FEATURE_LEVEL, Store, admit_volume_report, decide, explain_task, tell,
-    volume_warnings,
-};
+use crate::{Entry, Store, admit_volume_report, decide, explain_task, tell, volume_warnings};
 
 const REQUIRED: &str = "label=skep.volume_affinity:required";
 const NEW_ON_N1: &str = "volume is new: data starts empty on n1; its data is on n3, which is down";
@@ -16,7 +13,6 @@ const NEW_ON_N1: &str = "volume is new: data starts empty on n1; its data is on 
 /// choose last.
 fn swarm(settings: &str) -> Cluster {
     let mut swarm = cluster("node n1 pause\nnode n2 pause\nnode n3");
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     set_affinity(&mut swarm, Some(false));
     swarm.run(&format!("svc db {settings}\nrun\nnode n1 active\nnode n2 active\nrun"));
     swarm
@@ -79,16 +75,6 @@ fn a_slot_returns_to_its_volume() {
             );
         }
     }
-}
-
-#[test]
-fn the_task_history_suffices_until_all_managers_are_upgraded() {
-    let mut swarm = cluster("node n1 pause\nnode n2\nsvc db volume=data\nrun\nnode n1 active");
-    swarm.run("update db env=A=1\nrun");
-    assert_eq!(place(&swarm, "db.1"), "n2");
-    let spec = service_spec("other", &["volume=data", REQUIRED]);
-    let refused = crate::admit_create_service(&swarm.view(), spec, &mut swarm.ids).err().unwrap();
-    assert!(refused.message.contains("needs feature level 6"), "{refused}");
 }
 
 #[test]

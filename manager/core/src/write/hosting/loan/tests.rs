@@ -7,7 +7,7 @@ use crate::backup::{credentials, revoke_again};
 use crate::hosting::{InvitationUpdate, LinkChange};
 use crate::tests::{Cluster, cluster, secret, secret_spec, service_spec};
 use crate::{
-    FEATURE_LEVEL, Object, TenantRequest, admit_create_secret, admit_create_service, admit_owner,
+    Object, TenantRequest, admit_create_secret, admit_create_service, admit_owner,
     admit_put_tenants, admit_remove_tenant, assignments,
 };
 
@@ -20,10 +20,8 @@ fn lend(swarm: &mut Cluster, text: &str) -> Result<()> {
 /// Ann and Bob came with the invitation, and Eve with an earlier one of its name.
 fn class() -> Cluster {
     let mut swarm = cluster("node new\nnode old");
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
-    for (name, level) in [("new", FEATURE_LEVEL), ("old", 8)] {
+    for name in ["new", "old"] {
         let mut node = swarm.view().find_node(name).unwrap().clone();
-        node.description.level = level;
         node.description.advertise(&["wasip2"], &[], &[]);
         swarm.apply(vec![Change::Update(Object::Node(node))]);
     }
@@ -200,20 +198,13 @@ fn a_class_keeps_its_loan_and_counts_when_its_link_is_closed_or_renewed() {
 }
 
 #[test]
-fn a_changed_link_has_a_stable_form_and_needs_its_level() {
+fn a_changed_link_has_a_stable_form() {
     let golden = include_str!("../../../../../../tests/golden/level-10.invitation.json");
     let mut invitation = Invitation::new(Digest([1; 32]), 9);
-    let mut old = cluster("node n1");
-    old.apply(vec![Change::Level(9)]);
-    old.apply(vec![old.view().put_record("class", "", &invitation)]);
-    let refusal = update(&mut old, &renewal(2)).unwrap_err().message;
-    assert!(refusal.contains("needs feature level 10"), "{refusal}");
-
     invitation.link_mut().expiry_set_at_ns = Some(5);
     invitation.proof = Digest([2; 32]);
     assert_eq!(format!("{}\n", serde_json::to_string(&invitation).unwrap()), golden);
     assert_eq!(serde_json::from_str::<Invitation>(golden).unwrap(), invitation);
-    assert_eq!(old.view().put_record("class", "", &invitation).level(), 10);
 }
 
 #[test]
@@ -344,7 +335,6 @@ fn a_restore_suspends_a_loan_that_may_have_been_withdrawn_or_narrowed() {
         assert_eq!(closed(swarm), ["loan-closed/class/api"]);
         let loan: Loan = serde_json::from_str(golden).unwrap();
         assert_eq!(swarm.view().get::<Loan>("class"), Some(&loan));
-        assert_eq!(swarm.view().put_record("class", "", &loan).level(), 11);
         lend(swarm, "name=api").unwrap();
         expect(swarm, "ann", "sent");
         assert!(closed(swarm).is_empty());

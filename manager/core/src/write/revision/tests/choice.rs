@@ -1,5 +1,3 @@
-use skep_api::levels::REVISIONS_LEVEL;
-
 use super::*;
 use crate::state::{NodeFaults, StackRestore};
 
@@ -184,33 +182,28 @@ fn the_history_marks_the_revisions_that_failed_or_were_rolled_back() {
 
 #[test]
 fn the_entries_that_0_5_0_stored_for_scaling_keep_their_ids_and_are_one_code() {
-    for level in [REVISIONS_LEVEL, FEATURE_LEVEL] {
-        let mut swarm = cluster("node n1");
-        swarm.apply(vec![Change::Level(REVISIONS_LEVEL)]);
-        for (number, (image, replicas)) in [(1, 2), (2, 2), (2, 4), (2, 3)].into_iter().enumerate()
-        {
-            let request = request(&[&format!("web image=web:{image} replicas={replicas}")]);
-            let (changes, _) = admit_stack(&swarm.view(), request, &mut swarm.ids).unwrap();
-            swarm.write(changes);
-            swarm.run(LATER);
-            let view = swarm.view();
-            let spec = RevisionSpec::new(&view, &view.service_named("s_web").unwrap().spec);
-            let digest = content::hash(&(&spec.spec, [0; 0]));
-            let mut entry = history(&view).entries().next().unwrap().clone();
-            entry.services = [("s_web".to_owned(), digest.clone())].into();
-            entry.id = content::hash(&entry.services)[..ID_DIGITS].to_owned();
-            let spec = view.put_record(&format!("s/{digest}"), STACK, &spec);
-            swarm.apply(vec![spec, view.put_record(&format!("s/{number}"), STACK, &entry)]);
-        }
-        swarm.apply(vec![Change::Level(level)]);
-        let before = ids(&swarm);
-        assert_eq!(BTreeSet::from_iter(&before).len(), 4);
-        assert_eq!(outcome(&mut swarm, "scale 5, cut, back"), "web:1 x5");
-        assert_eq!(ids(&swarm), [&before[3..], &before[..]].concat());
+    let mut swarm = cluster("node n1");
+    for (number, (image, replicas)) in [(1, 2), (2, 2), (2, 4), (2, 3)].into_iter().enumerate() {
+        let request = request(&[&format!("web image=web:{image} replicas={replicas}")]);
+        let (changes, _) = admit_stack(&swarm.view(), request, &mut swarm.ids).unwrap();
+        swarm.write(changes);
+        swarm.run(LATER);
         let view = swarm.view();
-        let is_new = |it: &StackRevision| it.setback.is_some() || it.rollback().is_some();
-        assert_eq!(stored(&view, STACK).any(|it| is_new(it.1)), level > REVISIONS_LEVEL);
+        let spec = RevisionSpec::new(&view, &view.service_named("s_web").unwrap().spec);
+        let digest = content::hash(&(&spec.spec, [0; 0]));
+        let mut entry = history(&view).entries().next().unwrap().clone();
+        entry.services = [("s_web".to_owned(), digest.clone())].into();
+        entry.id = content::hash(&entry.services)[..ID_DIGITS].to_owned();
+        let spec = view.put_record(&format!("s/{digest}"), STACK, &spec);
+        swarm.apply(vec![spec, view.put_record(&format!("s/{number}"), STACK, &entry)]);
     }
+    let before = ids(&swarm);
+    assert_eq!(BTreeSet::from_iter(&before).len(), 4);
+    assert_eq!(outcome(&mut swarm, "scale 5, cut, back"), "web:1 x5");
+    assert_eq!(ids(&swarm), [&before[3..], &before[..]].concat());
+    let view = swarm.view();
+    let is_new = |it: &StackRevision| it.setback.is_some() || it.rollback().is_some();
+    assert!(stored(&view, STACK).any(|it| is_new(it.1)));
 }
 
 #[test]

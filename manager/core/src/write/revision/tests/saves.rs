@@ -1,4 +1,3 @@
-use skep_api::levels::RECORDS_LEVEL;
 use skep_api::{RevisionOrigin, Save};
 
 use super::*;
@@ -6,17 +5,9 @@ use crate::{TenantRequest, admit_put_tenants, admit_remove_tenant};
 
 const MIB: u64 = 1 << 20;
 
-fn swarm_for_tenants() -> Cluster {
-    let mut swarm = swarm();
-    let mut node = swarm.view().find_node("n1").unwrap().clone();
-    node.description.level = RECORDS_LEVEL;
-    swarm.apply(vec![Change::Update(Object::Node(node))]);
-    swarm
-}
-
 /// A swarm whose stack belongs to a tenant with that disk quota, and runs the starter 0.
 fn workshop(disk: &str) -> Cluster {
-    let mut swarm = swarm_for_tenants();
+    let mut swarm = swarm();
     let settings = [("disk".to_owned(), disk.to_owned())].into();
     let tenant = TenantRequest { name: STACK.to_owned(), settings, proof: None, suspended: None };
     let admitted = admit_put_tenants(&swarm.view(), &[tenant], swarm.now, &mut swarm.ids);
@@ -197,7 +188,7 @@ fn a_deleted_tenant_leaves_no_history_for_the_next_of_its_name() {
 
 #[test]
 fn a_stack_that_its_tenant_gives_up_loses_its_saves_with_a_warning() {
-    let mut swarm = swarm_for_tenants();
+    let mut swarm = swarm();
     let put = |swarm: &mut Cluster, stacks: &str| {
         let settings = [("stacks".to_owned(), stacks.to_owned())].into();
         let tenant = TenantRequest { name: "ann".to_owned(), settings, ..Default::default() };

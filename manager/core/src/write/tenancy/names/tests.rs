@@ -1,4 +1,3 @@
-use skep_api::levels::{NAMES_LEVEL, RECORDS_LEVEL};
 use skep_api::{AccessSpec, Bytes, Digest, Id, ImageInfo, Mount, Role, StoreRecord, WorkloadKind};
 
 use super::*;
@@ -12,7 +11,6 @@ use crate::{
 /// A swarm with the tenant domain `t.example` and the tenant `ann`, after `script`.
 fn swarm(script: &str) -> Cluster {
     let mut swarm = cluster("node n1");
-    swarm.apply(vec![Change::Level(NAMES_LEVEL)]);
     run(&mut swarm, &format!("set tenant-domain=t.example; tenant ann; {script}")).unwrap();
     swarm
 }
@@ -185,8 +183,6 @@ fn a_tenant_adds_no_tag_to_another_owners_repository() {
 fn an_app_host_belongs_to_the_tenant_that_it_names() {
     let route =
         |of: &str, label: &str| format!("as {of} svc {of}_web label=skep.routes:{label}.t.example");
-    let early = run(&mut swarm(""), &route("ann", "shop--ann")).unwrap_err();
-    assert!(format!("{early:?}").contains("feature level 6"), "{early:?}");
     for (script, is_admitted) in [
         (route("ann", "shop--ann"), true),
         (format!("{}; {}", route("shop", "*"), route("ann", "shop--ann")), true),
@@ -197,7 +193,6 @@ fn an_app_host_belongs_to_the_tenant_that_it_names() {
         (format!("{}; tenant bob", route("shop", "shop--bob")), false),
     ] {
         let mut swarm = swarm("");
-        swarm.apply(vec![Change::Level(6)]);
         assert_eq!(run(&mut swarm, &script).is_ok(), is_admitted, "{script}");
     }
 }
@@ -277,23 +272,6 @@ fn only_a_stack_that_was_handed_over_matches_earlier_volumes() {
 }
 
 #[test]
-fn nothing_that_a_level_4_manager_would_drop_is_written_below_level_5() {
-    let commands: [&[&str]; 2] = [&["set", "reserved-names=www"], &["tenant", "bob"]];
-    for words in commands {
-        let changes = admit(&mut swarm(""), words, &mut Vec::new()).unwrap();
-        assert_eq!(changes.iter().map(Change::level).max(), Some(NAMES_LEVEL));
-    }
-    let mut mixed = cluster("node n1");
-    mixed.apply(vec![Change::Level(RECORDS_LEVEL)]);
-    let refusal = run(&mut mixed, "set reserved-names=www").unwrap_err().message;
-    assert_eq!(refusal, "reserved names need feature level 5, and the swarm has 4");
-    let mut warnings = Vec::new();
-    let changes = admit(&mut mixed, commands[1], &mut warnings).unwrap();
-    assert_eq!(changes.iter().map(Change::level).max(), Some(RECORDS_LEVEL));
-    assert!(warnings[0].contains("not all managers are upgraded"), "{warnings:?}");
-}
-
-#[test]
 fn a_hand_over_names_the_objects_that_its_services_use_outside_the_stack() {
     let script = "secret tok; svc lab_web secret=tok label=com.docker.stack.namespace:lab";
     check(script, "tenant lab adopt=lab", "warning: still uses secret tok of another owner");
@@ -303,7 +281,6 @@ fn a_hand_over_names_the_objects_that_its_services_use_outside_the_stack() {
 #[test]
 fn the_web_ui_shares_its_host_with_no_route_or_tenant() {
     let set = "set ui-host=ui.t.example";
-    check("", set, "error: ui-host needs feature level 6");
     for (script, command, expected) in [
         ("", "set ui-host=ann.t.example", "in use by tenant ann"),
         ("", "set ui-host=x--ann.t.example", "in use by tenant ann"),
@@ -324,7 +301,6 @@ fn the_web_ui_shares_its_host_with_no_route_or_tenant() {
         ),
     ] {
         let mut swarm = swarm("");
-        swarm.apply(vec![Change::Level(6)]);
         run(&mut swarm, script).unwrap();
         let error = run(&mut swarm, command).unwrap_err().message;
         assert!(error.contains(expected), "{script}; {command}: {error}");

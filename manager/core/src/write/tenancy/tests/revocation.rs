@@ -59,7 +59,6 @@ fn a_withdrawn_directory_stops_the_tasks_that_mount_it() {
 #[test]
 fn a_serial_port_needs_a_policy_entry_for_as_long_as_it_is_used() {
     let mut swarm = swarm("");
-    swarm.apply(vec![Change::Level(6)]);
     let mut node = swarm.view().find_node("n1").unwrap().clone();
     node.description.offer_serial_ports(&[vec!["/a"]]);
     swarm.apply(vec![Change::Update(crate::Object::Node(node))]);

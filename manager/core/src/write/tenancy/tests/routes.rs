@@ -8,7 +8,7 @@ use super::*;
 use crate::state::Key;
 use crate::tests::secret_spec;
 use crate::write::certificates::admit_route_secrets;
-use crate::{Assigner, FEATURE_LEVEL, admit_create_secret, admit_rotate_secret, admit_routes};
+use crate::{Assigner, admit_create_secret, admit_rotate_secret, admit_routes};
 
 fn users(cost: u32) -> String {
     format!("ann:$2y${cost:02}${}", "x".repeat(53))
@@ -16,7 +16,6 @@ fn users(cost: u32) -> String {
 
 fn tenants() -> Cluster {
     let mut swarm = swarm("domains=ann.example routes=3");
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     put(&mut swarm, "bob", "domains=bob.example").unwrap();
     swarm
 }

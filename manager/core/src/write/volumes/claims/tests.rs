@@ -2,12 +2,11 @@ use skep_api::{Mount, MountKind, ReportedVolume, STACK_LABEL, ServiceSpec, Volum
 
 use super::*;
 use crate::tests::{Cluster, cluster, service_spec};
-use crate::{FEATURE_LEVEL, admit_create_service, admit_owner, admit_volume_report};
+use crate::{admit_create_service, admit_owner, admit_volume_report};
 
 /// A swarm without stacks, whose node `eu` holds these volumes of these stacks.
-fn holding(level: u32, volumes: &[(&str, &str)]) -> Cluster {
+fn holding(volumes: &[(&str, &str)]) -> Cluster {
     let mut swarm = cluster("node eu");
-    swarm.apply(vec![Change::Level(level)]);
     let volumes = volumes.iter().map(|(name, stack)| {
         let mut volume = ReportedVolume::new((*name).to_owned(), 0);
         volume.stack = Some((*stack).to_owned());
@@ -39,30 +38,28 @@ fn mounts(swarm: &mut Cluster, scope: Option<&str>, stack: &str, source: &str) -
 #[test]
 fn no_spelling_reaches_the_volume_of_a_removed_stack() {
     let held = [("shop_eu_data", "shop_eu"), ("shop_eu_db12", "shop_eu"), ("shop_x", "blog")];
-    for level in [6, FEATURE_LEVEL] {
-        let mut swarm = holding(level, &held);
-        for (source, allowed) in [
-            ("shop_eu_data", false),
-            ("+shop_eu_data", false),
-            ("shop_{{.Service.Labels.region}}_data", false),
-            ("shop_{{.Node.Hostname}}_data", false),
-            ("shop_eu_db{{.Task.Slot}}", false),
-            ("shop_eu_db1{{.Task.Slot}}", false),
-            ("shop_x", false),
-            ("shop_db_data", true),
-            ("shop_{{.Task.Slot}}_data", true),
-            ("shop_{{.Task.ID}}", true),
-        ] {
-            assert_eq!(mounts(&mut swarm, Some("shop"), "shop", source), allowed, "{source}");
-        }
-        assert_eq!(swarm.view().all::<ScopedVolumes>().count(), if level == 6 { 0 } else { 3 });
-        assert!(mounts(&mut swarm, Some("shop_eu"), "shop_eu", "shop_eu_data"));
+    let mut swarm = holding(&held);
+    for (source, allowed) in [
+        ("shop_eu_data", false),
+        ("+shop_eu_data", false),
+        ("shop_{{.Service.Labels.region}}_data", false),
+        ("shop_{{.Node.Hostname}}_data", false),
+        ("shop_eu_db{{.Task.Slot}}", false),
+        ("shop_eu_db1{{.Task.Slot}}", false),
+        ("shop_x", false),
+        ("shop_db_data", true),
+        ("shop_{{.Task.Slot}}_data", true),
+        ("shop_{{.Task.ID}}", true),
+    ] {
+        assert_eq!(mounts(&mut swarm, Some("shop"), "shop", source), allowed, "{source}");
     }
+    assert_eq!(swarm.view().all::<ScopedVolumes>().count(), 3);
+    assert!(mounts(&mut swarm, Some("shop_eu"), "shop_eu", "shop_eu_data"));
 }
 
 #[test]
 fn a_volume_stays_with_the_stack_that_claimed_it_first() {
-    let mut swarm = holding(FEATURE_LEVEL, &[("shop_eu_old", "shop")]);
+    let mut swarm = holding(&[("shop_eu_old", "shop")]);
     assert!(mounts(&mut swarm, Some("shop"), "shop", "shop_eu_unused"));
     assert!(mounts(&mut swarm, None, "shop_eu", "shop_eu_data"));
     for name in ["shop_eu_old", "shop_eu_unused"] {
@@ -75,7 +72,7 @@ fn a_volume_stays_with_the_stack_that_claimed_it_first() {
 
 #[test]
 fn an_administrator_shares_a_volume_without_giving_it_away() {
-    let mut swarm = holding(FEATURE_LEVEL, &[("shop_eu_data", "shop_eu")]);
+    let mut swarm = holding(&[("shop_eu_data", "shop_eu")]);
     assert!(!mounts(&mut swarm, None, "shop", "shop_eu_data"));
     assert!(mounts(&mut swarm, None, "shop", "+shop_eu_data"));
     assert!(mounts(&mut swarm, None, "blog", "shop_eu_data"));
@@ -87,7 +84,7 @@ fn an_administrator_shares_a_volume_without_giving_it_away() {
 #[test]
 fn the_record_has_a_stable_form_and_is_removed_with_its_service() {
     assert_eq!(serde_json::to_string(&ScopedVolumes {}).unwrap(), "{}");
-    let mut swarm = holding(FEATURE_LEVEL, &[("shop_data", "shop")]);
+    let mut swarm = holding(&[("shop_data", "shop")]);
     assert!(mounts(&mut swarm, Some("shop"), "shop", "shop_data"));
     let view = swarm.view();
     let mut changes = Vec::from_iter(view.services().map(|it| Change::Remove(Key::Service(it.id))));
@@ -98,7 +95,7 @@ fn the_record_has_a_stable_form_and_is_removed_with_its_service() {
 
 #[test]
 fn a_volume_is_kept_while_an_update_may_return_to_it() {
-    let mut swarm = holding(FEATURE_LEVEL, &[("shop_data", "shop")]);
+    let mut swarm = holding(&[("shop_data", "shop")]);
     assert!(mounts(&mut swarm, None, "shop", "shop_data"));
     swarm.run("run");
     let view = swarm.view();

@@ -4,11 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::levels::VOLUME_MOVES_LEVEL;
 use skep_api::{Error, Id, Node, Result, Task, excerpt};
 
 use super::group::{Occupant, slots_that_left};
-use super::is_supported;
 use crate::query::mounts::Mounts;
 use crate::query::moves::{active, hostname, is_connected};
 use crate::query::stop::is_restoring;
@@ -30,10 +28,6 @@ pub struct MoveRequest {
 
 /// The changes that begin a move, and the move.
 pub fn admit_move(view: &View, request: &MoveRequest) -> Result<(Vec<Change>, VolumeMove)> {
-    if view.level() < VOLUME_MOVES_LEVEL {
-        return Err(refused(format!("moving a volume needs feature level {VOLUME_MOVES_LEVEL}"))
-            .hint("upgrade all managers, or use `skep volume export` and `import`"));
-    }
     let (name, to) = (&request.volume, view.find_node(&request.to)?.id);
     let from = source(view, name, request.from.as_deref())?;
     let mut moves = active(view).filter(|it| it.volumes.contains(name) && !it.is_return);
@@ -91,9 +85,6 @@ pub fn admit_restore(
     node: Id<Node>,
     separate: &BTreeSet<Id<Node>>,
 ) -> Result<Vec<Change>> {
-    if !view.can_store_kind::<Volume>() {
-        return Ok(Vec::new());
-    }
     let returning = awaiting(view, name, node, separate);
     let mut next = VolumeMove::new([name.to_owned()].into(), node, returning);
     (next.to, next.phase) = (Some(node), Phase::Requested);
@@ -115,8 +106,7 @@ pub fn admit_restore(
 
 /// Whether no slot of the volume is left with another copy than the restored one on `node`.
 pub fn is_restored(view: &View, name: &str, node: Id<Node>) -> bool {
-    !view.can_store_kind::<Volume>()
-        || (view.volume(name, node).is_some() && slots_that_left(view, name, node).is_empty())
+    view.volume(name, node).is_some() && slots_that_left(view, name, node).is_empty()
 }
 
 /// The slots on other nodes that a copy of `name` on `node` is restored for: those that left it, or
@@ -220,14 +210,11 @@ fn source(view: &View, name: &str, named: Option<&str>) -> Result<Id<Node>> {
 
 fn check_copy(view: &View, next: &VolumeMove, to: Id<Node>, request: &MoveRequest) -> Result<()> {
     for node in next.nodes() {
+        crate::query::held::check(view, node)?;
         let host = hostname(view, node);
         if !is_connected(view, node) {
             return Err(refused(format!("node {host} is not ready"))
                 .hint("start it; if its volume is lost, run `skep restore volume`"));
-        }
-        if !is_supported(view, node) {
-            return Err(refused(format!("the release of node {host} cannot move volumes"))
-                .hint("upgrade it, or use `skep volume export` and `import`"));
         }
     }
     let host = hostname(view, to);

@@ -12,10 +12,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::levels::VOLUME_RECORDS_LEVEL;
 use skep_api::{Availability, Compat, Id, Node, NodeCondition, Service, Slot, Task, standalone};
 
-use super::{can_check, is_supported};
+use super::is_supported;
 use crate::query::mounts::{Mounts, may_mount};
 use crate::query::moves::{active, is_connected};
 use crate::query::stop::may_write;
@@ -75,7 +74,7 @@ impl<'a> User<'a> {
             home.node != from && !view.is_lost(home.node) && is_supported(view, home.node)
         });
         // A standalone task names its node, and gets the volumes that are there.
-        if view.level() < VOLUME_RECORDS_LEVEL || standalone::is_marked(&self.service.spec) {
+        if standalone::is_marked(&self.service.spec) {
             return false;
         }
         let waits = self.tasks().any(|task| {
@@ -304,7 +303,7 @@ fn return_of(view: &View, volume: &Volume) -> Option<VolumeMove> {
         && !back.is_interim_shared(view)
         // A missing copy may have had writes.
         && back.interim(view).iter().all(|it| view.missing_volume(&it.0, it.1).is_none())
-        && back.interim(view).iter().all(|it| can_check(view, it.1) && is_connected(view, it.1))
+        && back.interim(view).iter().all(|it|  is_connected(view, it.1))
         && obstacle(view, &back, from.id).is_none();
     is_possible.then_some(back)
 }

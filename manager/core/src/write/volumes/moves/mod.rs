@@ -20,7 +20,6 @@ pub(crate) mod turns;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use skep_api::levels::{VOLUME_MOVES_LEVEL, VOLUME_RECORDS_LEVEL};
 use skep_api::{Id, Node};
 
 pub use self::admit::{MoveRequest, admit_cancel, admit_move, admit_restore, is_restored};
@@ -176,7 +175,7 @@ impl VolumeMove {
             for (name, node) in self.interim(view) {
                 checks.entry(node).or_default().blank.insert(name);
             }
-        } else if let Some(to) = self.to.filter(|to| *to != self.from && can_check(view, *to)) {
+        } else if let Some(to) = self.to.filter(|to| *to != self.from) {
             // A service that sleeps needs its binds when it wakes.
             let users = self.users(view).into_iter().filter(|it| it.state > SlotState::Leftover);
             let settings = Vec::from_iter(users.map(|it| view.service_settings(it.service)));
@@ -186,7 +185,7 @@ impl VolumeMove {
                 .iter()
                 .filter(|name| self.phase == Phase::Draining && self.meets_unused(view, name, to));
             let (blank, binds) = (blank.cloned().collect(), binds.map(str::to_owned).collect());
-            let needs_room = self.phase == Phase::Draining && can_check(view, self.from);
+            let needs_room = self.phase == Phase::Draining;
             let check = Check { blank, binds, needs_room };
             checks.extend((check != Check::default()).then_some((to, check)));
         }
@@ -248,14 +247,5 @@ pub(crate) fn forget_copied(view: &View, lost: Id<Node>) -> impl Iterator<Item =
 
 /// Whether `node` can send and receive volumes.
 pub(crate) fn is_supported(view: &View, node: Id<Node>) -> bool {
-    level_of(view, node) >= VOLUME_MOVES_LEVEL
-}
-
-/// Whether `node` can confirm a [`Check`].
-pub(crate) fn can_check(view: &View, node: Id<Node>) -> bool {
-    level_of(view, node) >= VOLUME_RECORDS_LEVEL
-}
-
-fn level_of(view: &View, node: Id<Node>) -> u32 {
-    view.node(node).map_or(0, |node| node.description.level.min(view.level()))
+    view.node(node).is_some_and(|node| !node.is_held())
 }

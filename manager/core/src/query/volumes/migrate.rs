@@ -1,21 +1,25 @@
 //! The records of volumes as Skep 0.3.0 to 0.6.0 store them: a [`VolumeHome`] for each slot, and an
 //! [`OldVolume`] for each copy that has moved. Before that, only the task history tells.
 //!
-//! Below feature level 10, every [`Volume`] is derived from these, and written back to them.
+//! The leader's first pass [converts](migrate) them. Until then, and in the state of a backup, each
+//! [`Volume`] is derived when it is read. Nothing writes these records.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{CollectMap, Id, Mode, Node, capability};
+use skep_api::{CollectMap, Id, Mode, Node};
 
 use super::{has_sibling, last_run, ran_at, slot_of};
 use crate::query::mounts::{Mounts, has_volumes};
 use crate::query::moves::active;
 use crate::state::labels::named_volumes;
 use crate::state::{
-    Change, CopyCause, EarlierCopy, HeldVolume, NodeVolumes, OldVolume, View, Volume, VolumeHome,
-    copy_key,
+    Change, CopyCause, EarlierCopy, FEATURE_LEVEL, HeldVolume, NodeVolumes, OldVolume, View,
+    Volume, VolumeHome, copy_key,
 };
+
+/// The feature level from which a stored state has the homes of its slots.
+const HOMES_SINCE: u32 = 6;
 
 type Table = BTreeMap<(String, Id<Node>), Volume>;
 
@@ -63,30 +67,13 @@ pub(crate) fn read(view: &View, only: Option<&str>) -> Vec<Volume> {
     table.into_values().collect()
 }
 
-/// The changes of the released records that turn the volumes `before` into those `after`.
-pub(crate) fn write(view: &View, before: &[&Volume], after: &[&Volume]) -> Vec<Change> {
-    let (old, new) = (encode(view, before), encode(view, after));
-    let mut changes = Vec::new();
-    for (key, record) in new.1.iter().filter(|it| old.1.get(it.0) != Some(it.1)) {
-        changes.push(view.put_record(key, "", record));
-    }
-    for (key, home) in new.0.iter().filter(|it| old.0.get(it.0) != Some(it.1)) {
-        changes.push(view.put_record(key, "", home));
-    }
-    let gone = old.1.keys().filter(|key| !new.1.contains_key(*key));
-    changes.extend(gone.filter_map(|key| view.remove_record::<OldVolume>(key)));
-    let gone = old.0.keys().filter(|key| !new.0.contains_key(*key));
-    changes.extend(gone.filter_map(|key| view.remove_record::<VolumeHome>(key)));
-    changes.retain(|change| view.can_store(change));
-    changes
-}
-
-/// Stores the derived volumes, and then removes the released records. It can be repeated after any
+/// Stores the derived volumes, and then removes the earlier records. It can be repeated after any
 /// of its changes. A copy that those records do not explain is noted as `Unknown`.
 pub(crate) fn migrate(view: &View) -> Vec<Change> {
-    let is_due =
-        view.all::<VolumeHome>().next().is_some() || view.all::<OldVolume>().next().is_some();
-    if !is_due || !view.can_store_kind::<Volume>() {
+    let is_due = view.level() < HOMES_SINCE
+        || view.all::<VolumeHome>().next().is_some()
+        || view.all::<OldVolume>().next().is_some();
+    if !is_due {
         return Vec::new();
     }
     let (all, mut changes) = (view.volumes(), Vec::new());
@@ -124,11 +111,9 @@ pub(crate) fn migrate(view: &View) -> Vec<Change> {
     changes
 }
 
-/// The volumes that tasks have used on a node that cannot report them.
+/// The volumes that tasks have used on a node of an earlier release, which may never have reported them.
 pub(super) fn unreported(view: &View, node: Id<Node>) -> BTreeMap<String, HeldVolume> {
-    let reports = |node: &&Node| {
-        view.can_store_kind::<NodeVolumes>() && node.description.has(capability::NODE_REPORTS)
-    };
+    let reports = |node: &&Node| node.description.level >= FEATURE_LEVEL;
     let mut volumes = BTreeMap::new();
     let Some(node) = view.node(node).filter(|node| !reports(node)) else { return volumes };
     for volume in view.volumes().iter().filter(|it| it.node == node.id && !it.is_removed) {
@@ -153,7 +138,7 @@ fn is_gone(view: &View, name: &str, node: Id<Node>) -> bool {
 }
 
 fn homes(view: &View) -> Vec<(Cow<'_, str>, Cow<'_, VolumeHome>)> {
-    if view.can_store_kind::<VolumeHome>() {
+    if view.level() >= HOMES_SINCE {
         return view.all::<VolumeHome>().map(|it| (it.0.into(), Cow::Borrowed(it.1))).collect();
     }
     let services = view.services().filter(|it| has_volumes(&it.spec));
@@ -171,41 +156,18 @@ fn last_home(view: &View, key: &str) -> Option<VolumeHome> {
     let (mounts, mut volume) = (Mounts::of(view, task)?, Volume::new(view, "", task.node?));
     (volume.stack, volume.tenant) = mounts.owner();
     let volumes = mounts.names_on(volume.node, &volume.hostname);
-    Some(VolumeHome { volumes, ..empty_home(&volume, ran_at(task)?.as_nanos()) })
-}
-
-fn empty_home(volume: &Volume, since_ns: u64) -> VolumeHome {
-    let Volume { node, hostname, stack, tenant, .. } = volume.clone();
-    let (volumes, earlier, missed, is_binding) = Default::default();
-    VolumeHome { node, hostname, volumes, since_ns, stack, tenant, earlier, missed, is_binding }
-}
-
-fn encode(
-    view: &View,
-    volumes: &[&Volume],
-) -> (BTreeMap<String, VolumeHome>, BTreeMap<String, OldVolume>) {
-    let (mut slots, mut old) = (BTreeMap::<&String, Vec<&Volume>>::new(), BTreeMap::new());
-    for volume in volumes {
-        volume.slots.keys().for_each(|key| slots.entry(key).or_default().push(volume));
-        let keys = volume.predecessors().map(|node| copy_key(&volume.name, node));
-        old.extend(keys.map(|key| (key, OldVolume { successor: volume.node })));
-    }
-    let homes = slots.into_iter().filter_map(|(key, used)| {
-        let rank = |it: &&&Volume| (!it.is_removed, it.since_ns(key), !view.is_lost(it.node));
-        let latest = used.iter().max_by_key(rank)?;
-        let mut home = empty_home(latest, latest.since_ns(key));
-        for volume in used.iter().filter(|it| it.node == latest.node && !it.is_removed) {
-            home.volumes.insert(volume.name.clone());
-            home.is_binding |= volume.binds(key);
-            for copy in volume.earlier.iter().filter(|it| it.is_missed()) {
-                if copy.cause == CopyCause::Unknown || volume.binds(key) {
-                    home.missed.insert(copy.node);
-                } else if !home.earlier.contains(&copy.node) {
-                    home.earlier.push(copy.node);
-                }
-            }
-        }
-        Some((key.clone(), home))
-    });
-    (homes.collect_map(), old)
+    let Volume { node, hostname, stack, tenant, .. } = volume;
+    let since_ns = ran_at(task)?.as_nanos();
+    let (earlier, missed, is_binding) = Default::default();
+    Some(VolumeHome {
+        node,
+        hostname,
+        volumes,
+        since_ns,
+        stack,
+        tenant,
+        earlier,
+        missed,
+        is_binding,
+    })
 }

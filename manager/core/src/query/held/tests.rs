@@ -1,0 +1,136 @@
+use skep_api::{NodeState, TaskState};
+
+use crate::report::problems;
+use crate::tests::{Cluster, cluster};
+use crate::{Force, admit_remove_node, begin_store_survey, explain_service, waits_for};
+
+const SETTLE: &str = "run\nwait 90000\nlead\nrun\nwait 90\nrun\nwait 90\nrun";
+
+/// `web` runs on the held node `a`, as a new leader finds it. Node `b` is free.
+fn held(settings: &str) -> Cluster {
+    cluster(&format!("node a\nsvc web {settings}\nrun\nnode a old unknown\nnode b\nrun"))
+}
+
+fn play(swarm: &mut Cluster, script: &str) {
+    script.split("; ").for_each(|line| swarm.run(&format!("{line}\n{SETTLE}")));
+}
+
+/// The node of each wanted task of `web`, or `-` for none, and its image's tag if that is 2.
+fn wanted(swarm: &Cluster) -> String {
+    let view = swarm.view();
+    let tasks = view.tasks_of(view.service_named("web").unwrap().id).filter(|it| it.is_wanted());
+    let mut all = Vec::from_iter(tasks.map(|task| {
+        let node = task.node.and_then(|node| view.node(node));
+        let is_new = view.spec_of(task).unwrap().task.component.image.ends_with(":2");
+        let tag = if is_new { ":2" } else { "" };
+        format!("{}{tag}", node.map_or("-", |it| &it.description.hostname))
+    }));
+    all.sort();
+    all.join(" ")
+}
+
+#[test]
+fn only_a_described_node_of_an_earlier_level_that_is_not_down_is_held() {
+    for (settings, expected) in [
+        ("", false),
+        ("old", true),
+        ("old unknown", true),
+        ("old drain", true),
+        ("old manager seated", true),
+        ("old down", false),
+        ("upgraded", false),
+    ] {
+        let swarm = cluster(&format!("node a {settings}"));
+        assert_eq!(swarm.view().find_node("a").unwrap().is_held(), expected, "{settings}");
+    }
+}
+
+#[test]
+fn a_held_node_keeps_its_tasks_and_gets_no_new_ones() {
+    const UPDATE: &str = "update web image=web:2";
+    const UPGRADED: &str = "update web image=web:2; node a upgraded ready";
+    for (settings, script, expected) in [
+        ("", "", "a"),
+        ("", "update web replicas=3", "a b b"),
+        ("", "node a ready; update web replicas=3", "a b b"),
+        ("reserve-cpu=2", "node a cpu=1", "a"),
+        ("label=skep.scale_to_zero:idle=60s", "", "a"),
+        ("", UPDATE, "a"),
+        ("volume=data", UPDATE, "a"),
+        ("volume=data update.order=start-first", UPDATE, "a"),
+        ("label=skep.rollout:1", UPDATE, "a"),
+        ("mode=global", UPDATE, "a b:2"),
+        ("mode=global label=skep.rollout:1", UPDATE, "a b:2"),
+        ("volume=data", UPGRADED, "a:2"),
+        ("mode=global", UPGRADED, "a:2 b:2"),
+        ("", "node a drain", "b"),
+        ("update.order=start-first", "node a drain", "b"),
+        ("mode=global", "node a drain", "b"),
+        ("volume=data", "node a drain", "a"),
+        ("mode=global volume=data", "node a drain", "a b"),
+        ("volume=data", "update web replicas=0; node a drain; update web replicas=1", "-"),
+        ("", "rm node a force", "b"),
+        ("volume=data label=skep.volume_affinity:preferred", "rm node a force", "b"),
+    ] {
+        let mut swarm = held(settings);
+        play(&mut swarm, script);
+        assert_eq!(wanted(&swarm), expected, "{settings}: {script}");
+    }
+    let swarm = cluster("node a old\nnode b\nsvc web mode=global\nrun");
+    assert_eq!(wanted(&swarm), "b");
+}
+
+#[test]
+fn its_task_stays_in_the_routes_and_outlasts_the_upgrade() {
+    let mut swarm = held("label=skep.routes:a.test");
+    let task = swarm.find("web.1").id;
+    for script in ["", "node a upgraded ready"] {
+        play(&mut swarm, script);
+        let (view, found) = (swarm.view(), swarm.find("web.1"));
+        assert_eq!((found.id, found.status.state), (task, TaskState::Running), "{script}");
+        assert_eq!(crate::route_statuses(&view, &view)[0].tasks, 1, "{script}");
+    }
+}
+
+#[test]
+fn an_update_says_which_node_it_waits_for() {
+    for settings in ["", "volume=data", "replicas=2 label=skep.rollout:1"] {
+        let mut swarm = held(settings);
+        play(&mut swarm, "update web image=web:2");
+        let view = swarm.view();
+        let web = view.service_named("web").unwrap();
+        let wait = waits_for(&view, web, swarm.now).expect(settings).to_string();
+        assert!(wait.ends_with("to be upgraded"), "{settings}: {wait}");
+        let said = format!("{:?}", explain_service(&view, web, swarm.now));
+        assert!(said.contains("waits for node a to be upgraded"), "{settings}: {said}");
+    }
+}
+
+#[test]
+fn a_held_node_is_a_problem_and_only_force_removes_it() {
+    for script in ["", "node a drain", "node a ready"] {
+        let mut swarm = held("volume=data");
+        play(&mut swarm, script);
+        let view = swarm.view();
+        let [problem] = &problems::list(&view, &[], swarm.now)[..] else { panic!("{script}") };
+        assert!(problem.cause.contains("needs an upgrade") && problem.cause.ends_with("go stale"));
+        let refusal = admit_remove_node(&view, view.find_node("a").unwrap().id, Force::No);
+        assert_eq!(refusal.unwrap_err().message, "node a needs an upgrade");
+    }
+}
+
+#[test]
+fn a_manager_that_a_recovery_has_left_out_is_not_held() {
+    for (is_recovered, state, expected) in
+        [(false, NodeState::Unknown, "a"), (true, NodeState::Down, "b")]
+    {
+        let mut swarm = held("");
+        swarm.run("node a manager seated\nrun");
+        if is_recovered {
+            swarm.apply(begin_store_survey(&swarm.view()));
+        }
+        play(&mut swarm, "node a worker unseated");
+        assert_eq!(swarm.view().find_node("a").unwrap().status.state, state);
+        assert_eq!(wanted(&swarm), expected);
+    }
+}
