@@ -41,7 +41,7 @@ pub use codec::{Detail, ItemDecoder, Subject};
 pub use image::allowed_host::AllowedHost;
 pub use image::app::{App, AppComponent, AppRoute, AppVariable, RouteHandler, StaticSite};
 pub use image::app_route::{RouteCaptures, RoutePattern};
-pub use image::component::{Digest, DigestError, ImageInfo, Need, WorkloadKind};
+pub use image::component::{Digest, DigestError, ImageContent, ImageInfo, Need, WorkloadKind};
 pub use image::composition::{ComposedPart, PartRole};
 pub use image::entry_script::EntryScript;
 pub use image::image_settings::ImageSettings;

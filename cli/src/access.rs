@@ -6,12 +6,12 @@ mod certificate;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use skep_api::{Digest, ErrorCode, OrderBy, Provisioner, Role, Time, parse_long_duration};
+use skep_api::{Digest, OrderBy, Role, Time, parse_long_duration};
 use skep_wire::pb;
 
 use self::certificate::Certificate;
 use crate::ago::ago;
-use crate::args::{self, AccessCreate, AccessRole, ListArgs};
+use crate::args::{self, AccessCreate, ListArgs};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out::{self, Column, List, row};
@@ -66,27 +66,23 @@ async fn create(
     args: AccessCreate,
     shown: &[u8],
 ) -> CliResult<(String, &'static str)> {
-    let (role, role_name, stack) = match (args.role, args.stack) {
-        (AccessRole::Plain(role), stack) if args.templates.is_empty() => (role, role.name(), stack),
-        (AccessRole::Plain(_), _) => {
-            return Err(CliError::new("--template applies only to `--role provisioner`"));
-        }
-        (AccessRole::Provisioner, None) => {
-            (Role::Viewer, Provisioner::ROLE, Some(Provisioner::new(args.templates).stack()))
-        }
-        (AccessRole::Provisioner, Some(_)) => {
-            return Err(CliError::new("a provisioner cannot be limited to a stack")
-                .hint("limit it with `--template`"));
-        }
-    };
+    let AccessCreate { role, stack, templates, .. } = args;
+    if role != Role::Provisioner && !templates.is_empty() {
+        return Err(CliError::new("--template applies only to `--role provisioner`"));
+    }
+    if role == Role::Provisioner && stack.is_some() {
+        return Err(CliError::new("a provisioner cannot be limited to a stack")
+            .hint("limit it with `--template`"));
+    }
     let request = pb::CreateAccessRequest {
         name: args.name.unwrap_or_default(),
         role: pb::Role::from(role).into(),
         proof: Digest::of(shown).0.to_vec(),
         stack,
+templates,
         lifetime_ns: args.expires.as_deref().map(lifetime).transpose()?,
     };
-    Ok((client.control().create_access(request).await?.into_inner().name, role_name))
+    Ok((client.control().create_access(request).await?.into_inner().name, role.name()))
 }
 
 pub(crate) fn token() -> CliResult<String> {
@@ -118,11 +114,9 @@ async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
     accesses.order_by(|a, b| a.name.cmp(&b.name));
     let shown = accesses.into_iter().map(|access| {
         let role = pb::Role::try_from(access.role).map_or("", |role| Role::from(role).name());
-        let stack = access.stack.unwrap_or_default();
-        let (role, stack) = match Provisioner::of(&stack).map(|rights| rights.templates) {
-            None => (role, stack),
-            Some(all) if all.is_empty() => (Provisioner::ROLE, String::new()),
-            Some(templates) => (Provisioner::ROLE, format!("templates {}", templates.join(","))),
+        let stack = match access.templates.as_slice() {
+            [] => access.stack.unwrap_or_default(),
+            templates => format!("templates {}", templates.join(",")),
         };
         let end = access.expires_at.map(|at| Time::from_nanos(at).to_string());
         let made = Time::from_nanos(access.meta.unwrap_or_default().created_at);

@@ -31,7 +31,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 pub(crate) use skep_cli_base::args::{AddressFlags, Connect, Daemon, FormatOnly, SwarmJoin};
 
-pub(crate) use access::{Access, AccessCreate, AccessRole};
+pub(crate) use access::{Access, AccessCreate};
 pub(crate) use backup::{
     BackupDrill, BackupEnable, BackupExportVolume, BackupRestore, BackupTarget, Backups,
 };

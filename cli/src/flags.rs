@@ -378,7 +378,7 @@ mod tests {
             ("[::1]:8080-8081:80-81/udp", "::1"),
             ("target=80,host_ip=::1", "::1"),
         ] {
-            assert_eq!(ports(text).unwrap().last().unwrap().host_ip(), addr.parse().ok());
+            assert_eq!(ports(text).unwrap().last().unwrap().host_ip, addr.parse().ok());
         }
     }
 

@@ -186,7 +186,7 @@ fn end_as(task: &Task) -> CliResult<()> {
     };
     // An exit code is one byte; the fallback at least signals failure.
     let code = u8::try_from(exit.code).unwrap_or(CODE_NOT_RUN);
-    let is_plain = task.status.cause() == Some(TaskCause::Exited) && exit.code == i32::from(code);
+    let is_plain = task.status.cause == Some(TaskCause::Exited) && exit.code == i32::from(code);
     match code {
         0 => Ok(()),
         code if is_plain || task.status.err.is_empty() => Err(CliError::silent(code)),

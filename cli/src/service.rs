@@ -138,7 +138,7 @@ fn ingress_ports(ports: &[PortConfig]) -> String {
         match runs.last_mut() {
             Some((first, more))
                 if first.protocol == port.protocol
-                    && first.host_ip() == port.host_ip()
+                    && first.host_ip == port.host_ip
                     && first.published.checked_add(*more + 1) == Some(port.published)
                     && first.target.checked_add(*more + 1) == Some(port.target) =>
             {
@@ -368,7 +368,7 @@ mod tests {
     fn runs_of_published_ports_are_joined() {
         let port = |published, target| PortConfig { published, target, ..PortConfig::default() };
         assert_eq!(ingress_ports(&[port(8081, 80)]), "*:8081->80/tcp");
-        let local = PortConfig { name: "@::1".to_owned(), ..port(81, 81) };
+        let local = PortConfig { host_ip: "::1".parse().ok(), ..port(81, 81) };
         assert_eq!(ingress_ports(&[port(80, 80), local]), "*:80->80/tcp, [::1]:81->81/tcp");
         let many = [port(8002, 82), port(8000, 80), port(8001, 81), port(9000, 90)];
         assert_eq!(ingress_ports(&many), "*:8000-8002->80-82/tcp, *:9000->90/tcp");

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use serde_json::Value;
-use skep_api::{Notice, PortConfig, PublishMode, Task, TaskState};
+use skep_api::{PortConfig, PublishMode, Task, TaskState, TaskCause};
 use skep_wire::pb;
 
 use crate::ago::ago;
@@ -155,7 +155,7 @@ impl Shown {
         let (state, message) = (task.status.state, &task.status.message);
         let current = match state == TaskState::Preparing
             && task.is_active()
-            && Notice::of(message) == Some(Notice::Downloading)
+            && task.status.cause == Some(TaskCause::Downloading)
         {
             true => format!("Preparing ({message})"),
             false => format!("{} {}", capital(state.name()), ago(task.status.at).to_lowercase()),
@@ -179,7 +179,7 @@ impl Shown {
 
 /// The address that a port is published on, or `*` for all.
 pub(crate) fn host_address(port: &PortConfig) -> String {
-    match port.host_ip() {
+    match port.host_ip {
         None => "*".to_owned(),
         Some(ip) if ip.is_ipv6() => format!("[{ip}]"),
         Some(ip) => ip.to_string(),

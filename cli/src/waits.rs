@@ -11,9 +11,11 @@ use crate::error::CliResult;
 /// Explanations by task ID.
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
-    tasks: BTreeMap<String, Vec<String>>,
+    tasks: BTreeMap<String, pb::TaskExplanation>,
     /// What the current update waits for.
     pub(crate) update: Vec<String>,
+    /// Whether that is its delay between tasks.
+    pub(crate) is_update_delayed: bool,
     /// The service's egress destinations.
     pub(crate) egress: String,
     /// The services that block its first start.
@@ -68,8 +70,9 @@ impl Waits {
             }
             Err(status) => return Err(status.into()),
         };
-        self.tasks.extend(response.tasks.into_iter().map(|task| (task.task, task.lines)));
+        self.tasks.extend(response.tasks.into_iter().map(|task| (task.task.clone(), task)));
         self.update.extend(response.update);
+        self.is_update_delayed = response.is_update_delayed;
         self.egress = response.egress;
         self.dependencies = response.unmet_dependencies;
         self.schedule = response.schedule;
@@ -79,7 +82,12 @@ impl Waits {
 
     /// All explanations of a task.
     pub(crate) fn about(&self, task: &Task) -> &[String] {
-        self.tasks.get(&task.id.to_string()).map_or(&[], Vec::as_slice)
+        self.tasks.get(&task.id.to_string()).map_or(&[], |it| &it.lines)
+    }
+
+    /// The line about the disk of a task's node, if that has a condition.
+    pub(crate) fn disk_condition(&self, task: &Task) -> Option<&str> {
+        self.tasks.get(&task.id.to_string())?.disk_condition.as_deref()
     }
 
     /// What a task waits for; nothing if it does not.

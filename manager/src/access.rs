@@ -4,10 +4,7 @@
 //! as its original caller. The tables cover methods and roles, not the objects that a call may
 //! touch.
 
-use skep_api::{
-    Access, AccessSpec, Caller, Digest, DockerApi, Error, ErrorCode, ErrorKind, NodeRole, Peer,
-    Provisioner, Result, Role, Time,
-};
+use skep_api::{Access, AccessSpec, Caller, Digest, DockerApi, Error, ErrorCode, ErrorKind, NodeRole, Peer, Result, Role, Time};
 use skep_manager_core::View;
 use skep_manager_core::hosting::Visitor;
 
@@ -238,6 +235,9 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
     (Operator, Scope::Tenant, "/skep.v1.ArchivePaths/", &["StatPath", "ExportPath"]),
 ];
 
+/// The scope of a provisioner. No stack has this name, so its views are empty and it owns nothing.
+const NO_STACK: &str = "@none";
+
 /// All that a provisioner may call. The services limit it to its templates and their tenants.
 const PROVISIONER_METHODS: &[&str] = &[
     "/skep.v1.NodeControl/Info",
@@ -302,7 +302,7 @@ pub(crate) fn rights_of(view: &View, now: Time, caller: Caller) -> Result<(Role,
         Caller::Local => Ok((Admin, None)),
         Caller::User(proof) => {
             let AccessSpec { role, stack, .. } = &access_of(view, now, proof)?.spec;
-            Ok((*role, stack.as_deref()))
+            Ok((*role, if *role == Role::Provisioner { Some(NO_STACK) } else { stack.as_deref() }))
         }
         Caller::Node(_) | Caller::Stranger => {
             Err(denied("this method is not available to nodes".to_owned()))
@@ -330,6 +330,12 @@ pub(crate) fn in_grace_period<'a>(
     let tenant = tenant_of(view, caller).filter(|it| view.has_only_expired(it, view.date(now)))?;
     let is_invited = view.get::<Visitor>(&tenant.name).is_some();
     (is_invited && !view.has_expired(access, now)).then_some(&access.spec)
+}
+
+/// The caller's credential, if it is a provisioner's.
+pub(crate) fn provisioner_of<'a>(view: &'a View, caller: Option<&Caller>) -> Option<&'a AccessSpec> {
+    let Caller::User(proof) = caller? else { return None };
+    Some(&view.access_of(*proof)?.spec).filter(|spec| spec.role == Role::Provisioner)
 }
 
 /// The tenant that a caller's credential belongs to.
@@ -388,7 +394,7 @@ fn authorize_user(
     if !rule.user {
         return Err(denied(format!("{path} is available only to nodes")));
     }
-    if stack.and_then(Provisioner::of).is_some() {
+    if role == Role::Provisioner {
         return match PROVISIONER_METHODS.contains(&path) {
             true => Ok(()),
             false => Err(denied(format!("{path} is not available to a provisioner"))

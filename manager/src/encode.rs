@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{CollectMap, Id, SpecVersion, TaskState, Time};
-use skep_manager_core::{
-    Change, Entry, KeptSpec, Key, Object, RecordError, RestoreError, Snapshot,
-};
+use skep_manager_core::{Change, Entry, KeptSpec, Key, Object, RecordError, RestoreError, Snapshot, FEATURE_LEVEL};
 use skep_wire::{WireError, pb};
+
+use crate::migrate;
 
 /// A message is invalid.
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +41,8 @@ pub(crate) fn entry_to_pb(entry: &Entry) -> pb::Entry {
 
 /// An entry that was stored or sent. A damaged record makes it unreadable: if the store only refused
 /// the entry, this manager would continue without a change that others may have applied.
-pub(crate) fn entry_from_pb(entry: pb::Entry) -> Result<Entry, DecodeError> {
+pub(crate) fn entry_from_pb(mut entry: pb::Entry) -> Result<Entry, DecodeError> {
+    migrate::entry(&mut entry);
     let changes: Vec<_> =
         entry.changes.into_iter().map(change_from_pb).collect::<Result<_, _>>()?;
     changes.iter().try_for_each(Change::check_record).map_err(DecodeError::Record)?;
@@ -72,10 +73,11 @@ pub(crate) fn change_to_pb(change: &Change) -> pb::Change {
             task: task.to_string(),
             grace_ns: skep_wire::nanos(*grace),
         }),
-        Change::TaskAssign { task, node, ports, addresses, generic, status } => {
+        Change::TaskAssign { task, node, ports, addresses, generic, node_labels, status } => {
             let generic = generic.iter().map(|(kind, of_kind)| (kind.clone(), of_kind.into()));
             To::TaskAssign(pb::TaskAssignChange {
                 generic: generic.collect_map(),
+node_labels: node_labels.as_deref().map(Into::into),
                 task: task.to_string(),
                 node: node.map(|node| node.to_string()),
                 ports: ports.iter().map(Into::into).collect(),
@@ -116,6 +118,7 @@ fn change_from_pb(change: pb::Change) -> Result<Change, DecodeError> {
                 .into_iter()
                 .map(|(kind, generic)| Ok((kind, wire(generic)?)))
                 .collect::<Result<_, DecodeError>>()?,
+            node_labels: c.node_labels.map(|labels| Box::new(labels.into())),
             status: wire(need(c.status, "status")?)?,
         },
     })
@@ -168,14 +171,17 @@ pub(crate) fn snapshot_to_pb(snapshot: &Snapshot) -> pb::Snapshot {
     pb::Snapshot {
         version: snapshot.version,
         time: snapshot.time.as_nanos(),
-        level: snapshot.level,
+        // Its objects have the current form even before the leader has raised the swarm's level.
+        level: snapshot.level.max(FEATURE_LEVEL),
+        swarm_level: Some(snapshot.level).filter(|level| *level < FEATURE_LEVEL),
         objects: snapshot.objects.iter().map(object_to_pb).collect(),
         specs: snapshot.specs.iter().map(kept).collect(),
     }
 }
 
 /// A store's snapshot that was stored or sent.
-pub(crate) fn snapshot_from_pb(snapshot: pb::Snapshot) -> Result<Snapshot, DecodeError> {
+pub(crate) fn snapshot_from_pb(mut snapshot: pb::Snapshot) -> Result<Snapshot, DecodeError> {
+    migrate::snapshot(&mut snapshot);
     let kept = |kept: pb::KeptSpec| {
         Ok(KeptSpec {
             service: id(&kept.service)?,
@@ -186,7 +192,7 @@ pub(crate) fn snapshot_from_pb(snapshot: pb::Snapshot) -> Result<Snapshot, Decod
     Ok(Snapshot {
         version: snapshot.version,
         time: Time::from_nanos(snapshot.time),
-        level: snapshot.level,
+        level: snapshot.swarm_level.unwrap_or(snapshot.level),
         specs: snapshot.specs.into_iter().map(kept).collect::<Result<_, DecodeError>>()?,
         objects: snapshot.objects.into_iter().map(object_from_pb).collect::<Result<_, _>>()?,
     })

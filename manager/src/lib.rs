@@ -27,6 +27,7 @@ mod load;
 mod lock;
 mod logs;
 mod manager;
+mod migrate;
 mod needs;
 mod notify;
 mod raft;

@@ -49,8 +49,7 @@ impl ResolveImage for Pins {
     }
 
     fn known(&self, _: &str) -> Option<Workload> {
-        let platform = "wasip2".to_owned();
-        Some(Workload { kind: WorkloadKind::Http, platform, needs: vec![] })
+        Some(Workload::new(WorkloadKind::Http, "wasip2"))
     }
 
     fn loaded(&self, _: &str) -> Option<(String, skep_api::ImageInfo)> {
@@ -95,7 +94,7 @@ fn description() -> NodeDescription {
         hostname: "n1".to_owned(),
         cpus: skep_api::NanoCpus(4_000_000_000),
         memory: skep_api::Bytes::mib(1024),
-        platforms: BTreeSet::from(["wasip2".to_owned()]),
+        capabilities: BTreeSet::from(["wasip2", "trigger:command", "trigger:http"].map(str::to_owned)),
         ..NodeDescription::default()
     }
 }

@@ -20,14 +20,10 @@ pub(crate) struct Resolver {
 }
 
 impl Resolver {
-    /// Sets the platform that the image's imports and layout require of a node.
+    /// Sets the version of WASI that the image's imports require of a node.
     fn with_platform(&self, image: &str, mut workload: Workload) -> Workload {
         if let Some(required) = self.images.requirements(image) {
-            workload.platform =
-                skep_runtime::required_platform(&workload.platform, &required.imports);
-            if required.needs_new_node {
-                workload.require_apps();
-            }
+            workload.wasi = skep_runtime::required_platform(&workload.wasi, &required.imports);
         }
         workload
     }

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use sha2::{Digest as _, Sha256};
 
-use crate::{Bytes, Workload};
+use crate::{Bytes, Workload, capability};
 
 /// A SHA-256 digest, written `sha256:` and 64 hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -92,14 +92,49 @@ impl fmt::Display for WorkloadKind {
     }
 }
 
+/// What an image contains.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ImageContent {
+    /// Compiled components.
+    #[default]
+    Compiled,
+    /// An interpreter and an app's sources.
+    Interpreted,
+    /// A static site.
+    Site,
+}
+
+impl ImageContent {
+    /// The content of an image with these [needs](crate::capability::INTERPRETERS).
+    pub fn of(needs: &[impl AsRef<str>]) -> Self {
+        let marked = needs.iter().find_map(|name| match name.as_ref() {
+            capability::INTERPRETERS => Some(Self::Interpreted),
+            capability::STATIC_SITES => Some(Self::Site),
+            _ => None,
+        });
+        marked.unwrap_or_default()
+    }
+
+    /// Whether it has no sources that a user could edit.
+    pub fn is_compiled(&self) -> bool {
+        *self == Self::Compiled
+    }
+}
+
 impl Workload {
     /// The platform of components that use WASI 0.3.
     pub const PLATFORM_0_3: &str = "wasip3";
 
     /// A workload that needs only this version of core WASI.
     pub fn new(kind: WorkloadKind, wasi: &str) -> Self {
-        let (capabilities, needs) = Default::default();
-        Self { kind, wasi: wasi.to_owned(), capabilities, is_interpreted: false, needs }
+        let (capabilities, content, needs) = Default::default();
+        Self { kind, wasi: wasi.to_owned(), capabilities, content, needs }
+    }
+
+    /// Whether the image has an interpreter and an app's sources.
+    pub fn is_interpreted(&self) -> bool {
+        self.content == ImageContent::Interpreted
     }
 
     /// Whether the image uses WASI 0.3.

@@ -16,15 +16,16 @@ pub const NO_EXEC: &str = "no-exec";
 /// The node runs a binary without a manager, so it cannot be promoted.
 pub const WORKER_ONLY: &str = "worker-only";
 
-/// In a workload: the image has an interpreter and an app's sources. Every node runs it.
+/// In the needs of an image: it has an interpreter and an app's sources. Every node runs it.
 pub const INTERPRETERS: &str = "interpreters";
-/// In a workload: the image only exports functions. Every node runs it.
+/// In the needs of an image: it only exports functions. Every node runs it.
 pub const INVOKE: &str = "invoke";
-/// In a workload: the image is a static site. Every node runs it.
+/// In the needs of an image: it is a static site. Every node runs it.
 pub const STATIC_SITES: &str = "static-sites";
 
-/// The names that every node advertises, because stored workloads and the manual use them.
-pub(crate) const FEATURES: &[&str] = &[
+/// The features that every node has. `node inspect` lists them, but no node advertises them and no
+/// workload needs them.
+pub const IMPLIED: &[&str] = &[
     "extensions",
     "routes",
     "tenants",

@@ -246,6 +246,18 @@ impl StoreHome {
     }
 }
 
+impl From<Id<Node>> for StoreHome {
+    fn from(node: Id<Node>) -> Self {
+        Self::Node(node)
+    }
+}
+
+impl PartialEq<Id<Node>> for StoreHome {
+    fn eq(&self, node: &Id<Node>) -> bool {
+        *self == Self::Node(*node)
+    }
+}
+
 impl std::fmt::Display for StoreHome {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         std::fmt::Display::fmt(&self.node().unwrap_or(Self::GROUP_ID), f)

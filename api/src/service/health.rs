@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::{Error, Healthcheck, Result, Workload, WorkloadKind, capability};
+use crate::{Error, Healthcheck, Result, Workload, WorkloadKind};
 
 mod fetch;
 mod flags;
@@ -86,7 +86,7 @@ impl Healthcheck {
                 let needs_shell = match workload.kind {
                     WorkloadKind::Http => fetch::of_words(words).is_err(),
                     WorkloadKind::Command => {
-                        workload.capabilities().contains(&capability::INTERPRETERS)
+                        workload.is_interpreted()
                             && (NOT_INTERPRETED.contains(&name) || name.ends_with(".sh"))
                     }
                 };
@@ -112,7 +112,7 @@ impl Healthcheck {
             .find_map(|directory| path.strip_prefix(directory))
             .unwrap_or(path);
         let is_compiled =
-            workload.is_some_and(|it| !it.capabilities().contains(&capability::INTERPRETERS));
+            workload.is_some_and(|it| !it.is_interpreted());
         if MISSING.contains(&name) || (is_compiled && INTERPRETERS.contains(&name)) {
             let message = format!("it cannot run, because a task has no `{name}`");
             return Err(refused(&message, Self::REMEDY));

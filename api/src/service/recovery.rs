@@ -54,3 +54,18 @@ impl ServiceSpec {
         self.labels.get("skep.volume_affinity").is_some_and(|value| value == "required")
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_default_delay_backs_off_and_only_if_it_is_not_fixed() {
+        let default = RestartPolicy::default();
+        let fixed = RestartPolicy { has_fixed_delay: true, ..default.clone() };
+        // The form of a fixed delay in an assignment cache from below feature level 11.
+        let delay = default.delay + Duration::from_nanos(1);
+        let cached = RestartPolicy { delay, ..default.clone() };
+        assert_eq!([default, fixed, cached].map(|it| it.backs_off()), [true, false, false]);
+    }
+}

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{Bytes, Demand, EndpointSpec, Id, ImageInfo, Mode, Mount, MountKind, Need, PortConfig, SecretBytes, ServiceSpec, Skew, TaskState, Time, UpdateConfig, UpdateOrder, WorkloadKind, NodeDescription};
+use crate::{Bytes, Demand, EndpointSpec, Id, ImageInfo, Mode, Mount, MountKind, Need, PortConfig, SecretBytes, ServiceSpec, Skew, TaskState, Time, UpdateConfig, UpdateOrder, WorkloadKind, NodeDescription, ImageContent};
 
 /// Metadata of every object.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -393,8 +393,8 @@ pub struct Workload {
     pub wasi: String,
     /// The host interfaces and event triggers that it needs of a node.
     pub capabilities: BTreeSet<String>,
-    /// Whether the image has an interpreter and an app's sources.
-    pub is_interpreted: bool,
+    /// What the image contains.
+    pub content: ImageContent,
     /// The access that its imports suggest.
     pub needs: Vec<Need>,
 }
@@ -434,6 +434,14 @@ pub struct UpdateStatus {
     pub failed_migration: Option<String>,
     /// The number of slots to update at its start: the denominator of the failure ratio.
     pub slots: u64,
+}
+
+impl UpdateStatus {
+    /// The status of the same update in another state, or with another message.
+    pub fn with(&self, state: UpdateState, message: String) -> Self {
+        let failed_migration = self.failed_migration.clone().filter(|_| message == self.message);
+        Self { state, message, failed_migration, ..*self }
+    }
 }
 
 /// An update's state.

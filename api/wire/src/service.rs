@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use skep_api::{
-    Demand, Endpoint, JobStatus, Need, Revision, Service, ServiceSpec, SpecVersion, Time,
-    UpdateState, UpdateStatus, VirtualIp, Workload,
-};
+use skep_api::{Demand, Endpoint, JobStatus, Need, Revision, Service, ServiceSpec, SpecVersion, Time, UpdateState, UpdateStatus, VirtualIp, Workload, ImageContent};
 
 use crate::field::{self, same_words};
 use crate::image::kind;
@@ -20,6 +17,11 @@ same_words!(UpdateState, pb::UpdateState, {
     RollbackCompleted = RollbackCompleted,
 });
 
+same_words!(ImageContent, pb::ImageContent, {
+    Compiled = Compiled,
+    Interpreted = Interpreted,
+    Site = Site,
+});
 same_words!(Need, pb::Need, {
     Sockets = Sockets,
     HttpRequests = HttpRequests,
@@ -121,7 +123,7 @@ impl From<&Workload> for pb::Workload {
             kind: workload.kind.to_string(),
             wasi: workload.wasi.clone(),
 capabilities: workload.capabilities.iter().cloned().collect(),
-is_interpreted: workload.is_interpreted,
+content: pb::ImageContent::from(workload.content).into(),
             needs: workload.needs.iter().map(|&need| pb::Need::from(need).into()).collect(),
         }
     }
@@ -137,7 +139,7 @@ impl TryFrom<pb::Workload> for Workload {
             kind: kind(&workload.kind)?,
             wasi: workload.wasi,
 capabilities: workload.capabilities.into_iter().collect(),
-is_interpreted: workload.is_interpreted,
+content: field::known::<pb::ImageContent, _>("Workload.content", workload.content)?,
             needs: needs.collect::<Result<_, _>>()?,
         })
     }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use skep_api::Notice;
+use skep_api::membership::RELOAD_FAILED;
 use skep_wire::pb;
 
 use crate::client::Client;
@@ -33,8 +33,9 @@ pub async fn run(client: &Client) -> CliResult<()> {
             }
         };
         if now.start != before.start {
+            // A daemon of an earlier release may respond, after a failed upgrade.
             if let Some(failure) =
-                now.warnings.iter().find(|it| Notice::of(it) == Some(Notice::ReloadFailed))
+                now.warnings.iter().find(|it| it.starts_with(RELOAD_FAILED))
             {
                 return Err(CliError::new(failure.trim_start_matches("WARNING: "))
                     .hint("correct the cause and restart again"));

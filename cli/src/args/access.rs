@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use skep_api::{Provisioner, Role, excerpt};
+use skep_api::{Role};
 
 use super::{ListArgs, Names};
 
@@ -25,7 +25,7 @@ pub(crate) struct AccessCreate {
     /// their resources), admin (everything) or provisioner (only creates, suspends and removes
     /// tenants from templates)
     #[arg(long, value_name = "ROLE", value_parser = role)]
-    pub(crate) role: AccessRole,
+    pub(crate) role: Role,
     /// Restrict a provisioner to these tenant templates (default: all)
     #[arg(long = "template", value_name = "NAME", value_delimiter = ',')]
     pub(crate) templates: Vec<String>,
@@ -43,19 +43,6 @@ pub(crate) struct AccessCreate {
     pub(crate) name: Option<String>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum AccessRole {
-    Plain(Role),
-    Provisioner,
-}
-
-fn role(text: &str) -> Result<AccessRole, String> {
-    match text.parse() {
-        Ok(role) => Ok(AccessRole::Plain(role)),
-        Err(_) if text == Provisioner::ROLE => Ok(AccessRole::Provisioner),
-        Err(_) => Err(format!(
-            "the role must be viewer, config, operator, admin or provisioner, got `{}`",
-            excerpt(text)
-        )),
-    }
+fn role(text: &str) -> Result<Role, String> {
+    text.parse().map_err(|error: skep_api::Error| error.message)
 }

@@ -7,20 +7,20 @@ use crate::ago::{ago, now};
 use crate::out::row;
 
 pub(super) fn fields(node: &Node) -> Map<String, Value> {
-    let seen = match node.description.last_seen() {
+    let seen = match node.description.last_seen {
         _ if node.status.state == NodeState::Ready => "now".to_owned(),
         _ if node.description.hostname.is_empty() => "never".to_owned(),
         Some(date) => ago(date),
         // It was already gone when the leader changed.
         None => format!("{} or earlier", ago(node.status.since)),
     };
-    let expiry = node.description.certificate_expiry().map(|date| date.to_string());
+    let expiry = node.description.certificate_expiry.map(|date| date.to_string());
     row([("LastSeen", seen.into()), ("CertificateExpiresAt", expiry.unwrap_or_default().into())])
 }
 
 /// When the certificate expired. That of a ready node is valid, whatever the client's clock shows.
 pub(super) fn expired_at(node: &Node) -> Option<Time> {
-    let expiry = node.description.certificate_expiry();
+    let expiry = node.description.certificate_expiry;
     expiry.filter(|date| *date <= now() && node.status.state != NodeState::Ready)
 }
 

@@ -81,7 +81,7 @@ fn node(number: u128, role: NodeRole) -> Node {
             memory: Bytes(256 << 20),
             tasks_max: Some(9000),
             engine_version: "0.1.0".to_owned(),
-            platforms: ["wasip2".to_owned(), "wasip1".to_owned()].into(),
+            capabilities: ["wasip2".to_owned(), "wasip1".to_owned()].into(),
             ..NodeDescription::default()
         },
         status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
@@ -232,12 +232,12 @@ fn a_node_that_is_down_shows_when_it_was_seen_and_that_its_certificate_expired()
     let mut device = node(1, NodeRole::Worker);
     let seen = |device: &skep_api::Node| super::dates::fields(device)["LastSeen"].to_string();
     device.status.state = skep_api::NodeState::Ready;
-    device.description.set_certificate_expiry(skep_api::Time::from_secs(9));
+    device.description.certificate_expiry = Some(skep_api::Time::from_secs(9));
     assert!(seen(&device).contains("now") && super::dates::warning(&device).is_none());
     device.status.state = skep_api::NodeState::Down;
     assert!(seen(&device).contains("or earlier"));
     assert!(super::dates::warning(&device).unwrap().contains("skep node readmit"));
-    device.description.set_last_seen(skep_api::Time::from_secs(1));
-    device.description.set_certificate_expiry(skep_api::Time::from_nanos(u64::MAX));
+    device.description.last_seen = Some(skep_api::Time::from_secs(1));
+    device.description.certificate_expiry = Some(skep_api::Time::from_nanos(u64::MAX));
     assert!(seen(&device).ends_with("years ago\"") && super::dates::warning(&device).is_none());
 }

@@ -4,40 +4,40 @@ use skep_api::NodeDescription;
 
 /// What `node ls` says about `node`, if it needs an upgrade.
 pub(super) fn warning(node: &NodeDescription, managers: &[&NodeDescription]) -> Option<String> {
-    if node.has_compiler() == Some(true)
-        || managers.iter().any(|manager| manager.compiles_for(node))
+    if node.engine.has_compiler() == Some(true)
+        || managers.iter().any(|manager| manager.engine.compiles_for(&node.engine))
     {
         return None;
     }
-    if managers.iter().any(|manager| manager.keeps_compiler_for(node)) {
+    if managers.iter().any(|manager| manager.engine.keeps_compiler_for(&node.engine)) {
         return Some(format!(
             "WARNING: node {} (wasmtime {}) depends on the compiler of another release, which gets \
              no security fixes. Upgrade it to the managers' version of Skep.",
             node.hostname.escape_debug(),
-            node.wasmtime_version().escape_debug(),
+            node.engine.wasmtime_version().escape_debug(),
         ));
     }
     let condition =
-        if node.has_compiler().is_none() { " unless it has its own compiler" } else { "" };
+        if node.engine.has_compiler().is_none() { " unless it has its own compiler" } else { "" };
     Some(format!(
         "WARNING: no manager can compile for node {} (wasmtime {}). Its tasks keep running, but it \
          cannot start new images{condition}. Upgrade it to the managers' version of Skep, and run \
          the default build on a manager.",
         node.hostname.escape_debug(),
-        node.wasmtime_version().escape_debug(),
+        node.engine.wasmtime_version().escape_debug(),
     ))
 }
 
 #[cfg(test)]
 mod tests {
+    use skep_api::NodeEngine;
+
     use super::*;
 
     fn node(engine: &str, compiles_for: &str) -> NodeDescription {
-        let engine_labels = [
-            ("skep.engine".to_owned(), format!("wasmtime-{engine}")),
-            ("skep.compiles_for".to_owned(), compiles_for.to_owned()),
-        ];
-        NodeDescription { engine_labels: engine_labels.into(), ..NodeDescription::default() }
+        let architectures = Vec::from_iter(compiles_for.split_terminator(','));
+        let engine = NodeEngine::new(&format!("wasmtime-{engine}"), &architectures, &[]);
+        NodeDescription { engine, ..NodeDescription::default() }
     }
 
     #[test]
@@ -64,8 +64,9 @@ mod tests {
     #[test]
     fn a_node_that_a_kept_compiler_serves_is_still_asked_to_upgrade() {
         let mut manager = node("60.0.0-3a-x86_64", "x86_64,aarch64");
-        manager.set_kept_compilers(&["wasmtime-48.0.12-3ac-aarch64+lse".to_owned()]);
-        assert_eq!(manager.engine_labels["skep.kept_compilers"], "wasmtime-48.0.12-3a-aarch64");
+        let kept = ["wasmtime-48.0.12-3ac-aarch64+lse".to_owned()];
+manager.engine = NodeEngine::new(&manager.engine.name, &["x86_64", "aarch64"], &kept);
+        assert_eq!(manager.engine_labels()["skep.kept_compilers"], "wasmtime-48.0.12-3a-aarch64");
         let warning = warning(&node("48.0.12-3a-aarch64+dotprod", ""), &[&manager]).unwrap();
         assert!(warning.contains("no security fixes. Upgrade it"), "{warning}");
     }

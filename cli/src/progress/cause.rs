@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skep_api::{Device, Notice, Service, Task, TaskState, format_duration};
+use skep_api::{Device, Service, Task, TaskState, format_duration, TaskCause};
 use skep_wire::pb;
 
 use super::current::{by_slot, has_converged, is_updating};
@@ -31,13 +31,10 @@ pub(crate) fn reason(service: &Service, tasks: &[Task], waits: &Waits) -> Option
     let late = slots.values().filter(|task| !has_converged(service, task));
     let Some(task) = late.min_by_key(|task| task.status.err.is_empty()) else {
         let has_more = is_updating(service) && service.replicas() != Some(slots.len() as u64);
-        let is_delayed = has_more
-            && waits.update.iter().any(|line| Notice::of(line) == Some(Notice::UpdateDelay));
+        let is_delayed = has_more && waits.is_update_delayed;
         return is_delayed.then(|| "the delay between tasks".to_owned());
     };
-    let condition =
-        waits.about(task).iter().find(|line| Notice::of(line) == Some(Notice::DiskCondition));
-    if let Some(condition) = condition.filter(|_| task.status.err.is_empty()) {
+    if let Some(condition) = waits.disk_condition(task).filter(|_| task.status.err.is_empty()) {
         return Some(escape::field(condition));
     }
     Some(match task.status.state {
@@ -47,10 +44,10 @@ pub(crate) fn reason(service: &Service, tasks: &[Task], waits: &Waits) -> Option
         TaskState::Assigned | TaskState::Accepted => {
             "the node has not picked up the task".to_owned()
         }
-        TaskState::Preparing if Notice::of(&task.status.message) == Some(Notice::Compiling) => {
+        TaskState::Preparing if task.status.cause == Some(TaskCause::Compiling) => {
             "compiling the image for its first start on this node".to_owned()
         }
-        TaskState::Preparing if Notice::of(&task.status.message) == Some(Notice::Downloading) => {
+        TaskState::Preparing if task.status.cause == Some(TaskCause::Downloading) => {
             "downloading the image".to_owned()
         }
         TaskState::Preparing => "pulling and compiling the image".to_owned(),

@@ -12,7 +12,7 @@ pub(super) fn fix(task: &Task) -> &str {
     if task.status.state == TaskState::Complete {
         return "a service that runs once needs the restart condition `on-failure` or `none`";
     }
-    match task.status.cause() {
+    match task.status.cause {
         Some(TaskCause::NoSuchImage) => {
             "check the image name, build it with `skep build` or load it with `skep image load`; \
              Skep runs WebAssembly components, not Linux containers"
@@ -39,20 +39,18 @@ mod tests {
     fn a_fix_follows_from_the_kind_of_failure_and_not_from_its_words() {
         let service = Service::new(Id::from_u128(1), ServiceSpec::default());
         let mut task = Task::new(Id::from_u128(2), &service, Slot::Number(1));
-        for (error, expected) in [
-            ("task: trapped: out of bounds memory access", "correct the cause"),
-            ("task: trapped: in resize_image, bind, unhealthy: x; hint: y", "correct the cause"),
-            ("task: non-zero exit (3)", "correct the cause"),
-            ("task: out of memory (limit 8 MiB)", "raise the service's memory limit"),
-            ("task: out of memory (limit 1 GiB for all tasks of this node together)", "reserve"),
-            ("task: unhealthy: GET /image: status 500: no memory", "correct the health check"),
-            ("task: non-zero exit (1): unhealthy: cannot bind", "correct the health check"),
-            ("No such image: bind-memory:1; hint: load it", "check the image name"),
-            ("invalid mount: `/images`; hint: use a volume", "use a volume"),
-            ("the volume `image-memory` is in use", "correct the cause"),
+        task.status.err = "No such image: bind-memory:1; hint: load it".to_owned();
+        for (cause, hint, expected) in [
+            (None, None, "correct the cause"),
+            (None, Some("load it"), "load it"),
+            (Some(TaskCause::Exited), None, "correct the cause"),
+            (Some(TaskCause::OutOfMemory), None, "raise the service's memory limit"),
+            (Some(TaskCause::NodeOutOfMemory), None, "reserve"),
+            (Some(TaskCause::Unhealthy), None, "correct the health check"),
+            (Some(TaskCause::NoSuchImage), Some("load it"), "check the image name"),
         ] {
-            task.status.err = error.to_owned();
-            assert!(fix(&task).starts_with(expected), "{error}: {}", fix(&task));
+            (task.status.cause, task.status.hint) = (cause, hint.map(str::to_owned));
+            assert!(fix(&task).starts_with(expected), "{cause:?}: {}", fix(&task));
         }
     }
 }

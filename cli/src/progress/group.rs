@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use skep_api::{Notice, Service, Task, TaskState};
+use skep_api::{Service, Task, TaskState};
 use skep_wire::pb;
 
 use super::screen::{Line, Screen};
@@ -234,10 +234,9 @@ impl Group<'_> {
     }
 
     async fn failed(&self, service: &Service, mut error: CliError) -> CliError {
-        // The status names the migration that ended the update.
-        let status = service.update_status.as_ref().map_or("", |status| &status.message);
+        let cause = service.update_status.as_ref().and_then(|it| it.failed_migration.as_ref());
         if let Some((migration, tasks)) = observe::failed_migration(self.client, service).await
-            && Notice::of(status) == Some(Notice::MigrationFailed(&migration.spec.name))
+            && cause == Some(&migration.spec.name)
         {
             cause::add_failure(self.client, &migration, &tasks, &mut error).await;
         }

@@ -37,7 +37,7 @@ fn returned_slots(service: &Service, tasks: &[Task]) -> BTreeSet<Slot> {
     let completed_at = service.update_status.as_ref().and_then(|status| status.completed_at);
     let returned = newest.values().filter(|task| {
         task.slot.node().is_some()
-            && task.status.verdict() == Some(Verdict::RolledBack)
+            && task.status.verdict == Some(Verdict::RolledBack)
             && (task.spec_version != service.spec_version
                 || completed_at.is_some_and(|at| task.meta.created_at > at))
     });
@@ -199,6 +199,7 @@ mod tests {
             started_at: Time::ZERO,
             completed_at: Some(Time::from_nanos(5)),
             message: String::new(),
+failed_migration: None,
             slots: 1,
         });
         let task = |n| Task::new(Id::from_u128(n), &service, Slot::Node(Id::from_u128(n)));

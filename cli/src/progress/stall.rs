@@ -140,7 +140,7 @@ fn obstacles(
     // The tasks of a job may wait for each other's resources.
     let may_free = around.others_start
         || (service.job.is_some() && any(&|task| task.is_active() && task.node.is_some()));
-    let may_pass = |task: &Task| match task.status.cause() {
+    let may_pass = |task: &Task| match task.status.cause {
         Some(TaskCause::Occupied | TaskCause::Quota) => may_free,
         Some(TaskCause::Volume) => around.is_moving,
         _ => false,

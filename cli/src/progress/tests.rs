@@ -28,7 +28,7 @@ fn with_status(mut service: Service, state: UpdateState, message: &str) -> Servi
     let started_at = Time::from_nanos(1);
     let message = message.to_owned();
     service.update_status =
-        Some(UpdateStatus { state, started_at, completed_at: None, message, slots: 1 });
+        Some(UpdateStatus { state, started_at, completed_at: None, message, failed_migration: None, slots: 1 });
     service
 }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
-use skep_api::{Node, Notice, Protocol, PublishMode, RoutePorts, Service, Task, TaskState};
+use skep_api::{Node, Protocol, PublishMode, Service, Task, TaskState};
 use skep_build::Guesses;
 use skep_build::stack::earlier;
 use skep_images::{HttpOptions, http_error_cause};
@@ -147,7 +147,7 @@ async fn locate(
         return Ok(None);
     }
     // Another program would answer.
-    if Notice::of_ports(&task.status.err).any(|it| matches!(it, Notice::PortClosed(_))) {
+    if !task.status.closed_ports.is_empty() {
         return Err(CliError::new(task.status.err.clone()));
     }
     let unreachable = || CliError::new("it is not published at the daemon's address");
@@ -161,7 +161,7 @@ async fn locate(
     let mut ports = task.ports.iter().chain(&service.endpoint.ports);
     if let Some(port) = ports.find(|it| it.protocol == Protocol::Tcp && it.published != 0) {
         let is_there = port.mode != PublishMode::Host || task.node.map(|id| id.to_string()) == own;
-        let address = is_there.then(|| address(port.host_ip(), port.published)).flatten();
+        let address = is_there.then(|| address(port.host_ip, port.published)).flatten();
         let address = address.ok_or_else(unreachable)?;
         // Django refuses other names by default.
         let host = if is_local { format!("localhost:{}", port.published) } else { address.clone() };
@@ -203,7 +203,7 @@ async fn http_port(client: &Client, id: Option<String>) -> Option<u16> {
     let rows = client.control().list_nodes(pb::ListRequest::default()).await.ok()?.into_inner();
     let mut nodes = rows.nodes.into_iter().filter_map(|row| Node::try_from(row).ok());
     let node = nodes.find(|node| Some(node.id.to_string()) == id)?;
-    Some(RoutePorts::of(&node.description).http).filter(|port| *port != 0)
+    Some(node.description.route_ports.http).filter(|port| *port != 0)
 }
 
 /// The host under which this client reaches a port of the daemon's machine that is `bound` there.

@@ -49,10 +49,7 @@ pub(super) async fn environment(client: &Client) -> String {
 
 /// The first listener that requires credentials, with the node's address in place of a wildcard.
 pub(crate) fn tls_address(info: &pb::InfoResponse) -> Option<SocketAddr> {
-    let mut address = info.listening.iter().find_map(|line| match skep_api::Notice::of(line)? {
-        skep_api::Notice::TlsListener(address) => Some(address),
-        _ => None,
-    })?;
+    let mut address: SocketAddr = info.tls_listener.as_ref()?.parse().ok()?;
     if address.ip().is_unspecified()
         && let Ok(ip) = info.node_addr.parse()
     {

@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn a_fence_is_reported_after_its_job_and_lifted_only_for_its_own_move() {
-        let to = StoreRecord { id: Id::from_u128(1), home: Id::from_u128(2) };
+        let to = StoreRecord { id: Id::from_u128(1), home: skep_api::StoreHome::Node(Id::from_u128(2)) };
         let steps = |fence| [Job::Running, Job::Absent].map(|job| next_step(fence, job));
         assert_eq!(steps(None), [Step::Serve; 2]);
         assert_eq!(steps(Some(to)), [Step::Withhold, Step::Report(to)]);

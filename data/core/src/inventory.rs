@@ -163,7 +163,7 @@ impl Inventory {
         for (service, grants) in &self.assigned.per_node {
             for (label, grant) in grants {
                 let [id] = self.candidates(grant)[..] else { continue };
-                let record = StoreRecord { id, home: node };
+                let record = StoreRecord { id, home: node.into() };
                 let location = StoreLocation { record, home_name: node.to_string() };
                 table.locations.entry(*service).or_default().insert(label.clone(), location);
                 let (tenant, quota) = grant.tenant.clone().unzip();

@@ -110,7 +110,7 @@ impl Placement {
                 Source::Upload(_) => Step::Import,
                 Source::Home(from) => Step::Transfer(from),
             },
-            (Step::Create | Step::Import, Ok(())) => match self.to.home() {
+            (Step::Create | Step::Import, Ok(())) => match self.to.home {
                 StoreHome::Group => Step::Load,
                 StoreHome::Node(_) => Step::Commit,
             },
@@ -151,7 +151,7 @@ mod tests {
 
     fn records() -> [StoreRecord; 2] {
         [StoreHome::Node(Id::from_u128(1)), StoreHome::Group]
-            .map(|home| StoreRecord::new(Id::from_u128(2), home))
+            .map(|home| StoreRecord { id: Id::from_u128(2), home })
     }
 
     #[test]

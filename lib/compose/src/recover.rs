@@ -73,7 +73,7 @@ pub fn recover(stack: &str, spec: &StackSpec, networks: &BTreeMap<String, String
     for service in &spec.services {
         let key = recovery.key(&service.name);
         let mut recovered = recovery.service(&key, service, &keys, &mut project);
-        host_ip::store(&mut recovered, service.endpoint.ports.iter().map(PortConfig::host_ip));
+        host_ip::store(&mut recovered, service.endpoint.ports.iter().map(|port| port.host_ip));
         project.services.insert(key, recovered);
     }
     for network in &spec.networks {

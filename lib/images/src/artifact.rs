@@ -105,7 +105,7 @@ impl Claims {
     pub(crate) fn workload(&self) -> Option<Workload> {
         let kind = kind_of(&self.exports)?;
         let needs = Need::of(&self.imports);
-        Some(Workload { kind, platform: platform_of(&self.exports).to_owned(), needs })
+        Some(Workload { needs, ..Workload::new(kind, platform_of(&self.exports)) })
     }
 }
 
@@ -238,7 +238,7 @@ mod tests {
         let claims = read_config(&config_bytes, COMPONENT.digest).expect("ours");
         assert_eq!(claims.imports, ["wasi:http/types@0.2.3"]);
         let http =
-            Workload { kind: WorkloadKind::Http, platform: "wasip2".to_owned(), needs: vec![] };
+            Workload::new(WorkloadKind::Http, "wasip2");
         assert_eq!(claims.workload(), Some(http));
     }
 
@@ -257,7 +257,7 @@ mod tests {
         let claims = read_config(&config, COMPONENT.digest).expect("ours");
         assert_eq!(claims.imports, [PREVIEW1]);
         let command =
-            Workload { kind: WorkloadKind::Command, platform: "wasip1".to_owned(), needs: vec![] };
+            Workload::new(WorkloadKind::Command, "wasip1");
         assert_eq!(claims.workload(), Some(command));
     }
 

@@ -189,7 +189,7 @@ impl Index {
     pub(crate) fn workload(&self, digest: Digest) -> Option<Workload> {
         let image = self.images.get(&Key(digest))?;
         let needs = Need::of(&image.imports);
-        Some(Workload { kind: image.kind, platform: platform_of(&image.exports).to_owned(), needs })
+        Some(Workload { needs, ..Workload::new(image.kind, platform_of(&image.exports)) })
     }
 
     /// Whether an image needs that blob.

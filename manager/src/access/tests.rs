@@ -140,9 +140,9 @@ fn the_role_table_lists_only_existing_methods() {
 fn a_provisioner_calls_only_the_methods_for_tenants() {
     let spec = AccessSpec {
         name: "portal".to_owned(),
-        role: Viewer,
-        stack: Some(Provisioner::new(Vec::new()).stack()),
-        proof: proof_of(b"a token"),
+        role: Role::Provisioner,
+        stack: None,
+        templates: Vec::new(), proof: proof_of(b"a token"),
         expires_at: None,
     };
     let caller = Caller::User(spec.proof);
@@ -163,7 +163,7 @@ fn a_token_is_valid_until_it_expires_or_is_revoked() {
         name: "ann".to_owned(),
         role: Operator,
         stack: None,
-        proof: proof_of(b"a token"),
+        templates: Vec::new(), proof: proof_of(b"a token"),
         expires_at: Some(Time::from_secs(100)),
     };
     let access = Access { id: Id::from_u128(5), meta: Meta::default(), spec };

@@ -66,7 +66,7 @@ fn of_subject(view: &View, subject: &Subject) -> BackupHealth {
             let shown = name.as_ref().map_or_else(|| key.clone(), |it| it.display(view));
             health.name = format!("store {shown}");
             health.stack = name.map(|it| it.stack().to_owned()).unwrap_or_default();
-            health.node = view.get::<StoreRecord>(key).and_then(|it| it.home().node());
+            health.node = view.get::<StoreRecord>(key).and_then(|it| it.home.node());
         }
         _ => "state swarm".clone_into(&mut health.name),
     }

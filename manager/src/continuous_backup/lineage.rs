@@ -208,20 +208,21 @@ impl Data {
         let unknown = || Error::not_found(format!("node {node} has not reported this data"));
         if request.volume.is_empty() {
             let (_, name, _) = held_store(session, view, node, &request.store)?;
-            return Self::of_store(view, &name, *view.get(&name).ok_or_else(unknown)?, node);
+            return Self::of_store(view, &name, *view.get(&name).ok_or_else(unknown)?, node.into());
         }
         let owner = view.held_volume(&request.volume, node).ok_or_else(unknown)?.tenant;
         let subject = Subject::Volume(request.volume.clone(), node);
         Ok(Self { subject, store: None, owner, provenance: Provenance::default() })
     }
 
-    fn of_store(view: &View, name: &str, record: StoreRecord, node: Id<Node>) -> Result<Self> {
+    fn of_store(view: &View, name: &str, record: StoreRecord, home: StoreHome) -> Result<Self> {
         let mut provenance = Provenance {
             created: view.record_meta::<StoreRecord>(name).map(|it| it.created_at),
             ..Default::default()
         };
-        let group = replication::group(view).filter(|_| record.home() == StoreHome::Group);
-        (provenance.group, provenance.host) = (group.map(|it| it.id), host(view, node));
+        let group = replication::group(view).filter(|_| record.home == StoreHome::Group);
+        provenance.group = group.map(|it| it.id);
+        provenance.host = home.node().map_or_else(|| home.to_string(), |node| host(view, node));
         let owner = view.tenant_of_stack(StoreName::parse(name)?.stack()).map(|it| it.id.clone());
         Ok(Self {
             subject: Subject::Store(name.to_owned()),

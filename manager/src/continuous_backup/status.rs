@@ -271,9 +271,9 @@ fn items(
         let last = newest(Subject::Store(key));
         let age = store_age(last, progress, is_ready, waiting(written), now);
         let age = confirm(age, known.coverage.of_store(view, &name, record, last));
-        let node = replication::serving_node(view, record).or(Some(record.home));
+        let node = replication::serving_node(view, record).or(record.home.node());
         let mut store = item("store", name.display(view), node, age, progress.map(|it| &*it.error));
-        if !store.current && view.is_home_removed(record.home()) {
+        if !store.current && view.is_home_removed(record.home) {
             HOME_REMOVED.clone_into(&mut store.error);
         }
         items.push(store);

@@ -64,7 +64,8 @@ impl Control {
             },
             call: call.to_owned(),
         };
-        Ok(Self(Arc::new(Inner { stack, by, caller: caller.copied(), ..Inner::clone(&self.0) })))
+        let (provisioner, caller) = (access::provisioner_of(&view, caller).cloned(), caller.copied());
+        Ok(Self(Arc::new(Inner { stack, provisioner, by, caller, ..Inner::clone(&self.0) })))
     }
 
     pub(crate) fn server(self) -> ControlServer<Self> {

@@ -103,7 +103,7 @@ impl Inner {
         // A tenant's image was pulled whole when it was pinned, under the tenant's own rules.
         let view = self.group.reader().view();
         let is_tenant = self.stack.as_ref().is_some_and(|own| view.tenant_of_stack(own).is_some());
-        let may_have_files = self.store.requirements(name).is_some_and(|it| it.needs_new_node);
+        let may_have_files = self.store.requirements(name).is_some_and(|it| it.may_have_files);
         if is_tenant || !may_have_files || self.store.workload(name).is_some() {
             return Ok(());
         }

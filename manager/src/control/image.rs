@@ -264,7 +264,7 @@ impl Found {
                 .or_else(|| same.and_then(|stored| stored.workload.clone()))
                 .or_else(|| images.known(image));
             if let Some(workload) = &mut service.workload
-                && (workload.capabilities().contains(&INTERPRETERS)
+                && (workload.is_interpreted()
                     || images.needs(image).iter().any(|name| name == INTERPRETERS))
             {
                 // An interpreter is both, and the service's command decides.
@@ -293,7 +293,7 @@ pub(crate) fn check_imports(
         let image = &service.spec.task.component.image;
         let is_same = |stored: &Service| {
             let [old, new] = [stored, service]
-                .map(|one| one.workload.as_ref().map(Workload::without_interfaces));
+                .map(|one| one.workload.as_ref().map(|it| (it.kind, it.wasi.clone(), it.needs.clone())));
             stored.spec.task.component.image == *image && old == new
         };
         if !view.service(service.id).is_some_and(is_same) {

@@ -3,9 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{
-    Id, Node, NodeRole, NodeState, Notice, Secret, Service, ServiceSpec, Task, TaskState,
-};
+use skep_api::{Id, Node, NodeRole, NodeState, Secret, Service, ServiceSpec, Task, TaskState};
 use skep_manager_core::problems::NodeFaults;
 use skep_manager_core::{Explanation, ServiceStatus, View, is_up_to_date, service_status, target};
 use skep_wire::pb;
@@ -42,7 +40,7 @@ pub(crate) fn nodes(view: &View, wanted: &pb::ListRequest) -> Vec<pb::Node> {
     view.nodes()
         .filter(|n| {
             let Node { id, description: d, spec, .. } = n;
-            matches(wanted, &row(*id, &d.hostname, &d.engine_labels))
+            matches(wanted, &row(*id, &d.hostname, &d.engine_labels()))
                 && role(n)
                 && skep_api::has_labels(&spec.labels, &wanted.node_labels)
         })
@@ -181,7 +179,7 @@ fn trouble(view: &View, task: &Task, node: Option<&Node>) -> String {
         if task.status.state != TaskState::Running {
             let conditions = node.conditions().into_iter().filter(|it| it.is_of_disk());
             parts.extend(conditions.map(|condition| format!("the node's {condition}")));
-        } else if !message.is_empty() && Notice::of(message) != Some(Notice::Relayed) {
+        } else if !message.is_empty() && !node.status.is_relayed {
             parts.push(message.clone());
         }
     }
@@ -210,15 +208,21 @@ pub(crate) fn inspected(view: &View, name: &str) -> skep_api::Result<pb::Service
 }
 
 /// Converts a service's explanation to its wire form.
-pub(crate) fn explanation(explanation: Explanation) -> pb::ExplainResponse {
+pub(crate) fn explanation(view: &View, explanation: Explanation) -> pb::ExplainResponse {
+    let disk_condition = |task: Id<Task>| {
+        let conditions = view.node(view.task(task)?.node?)?.conditions();
+        Some(format!("the node's {}", conditions.into_iter().find(|it| it.is_of_disk())?))
+    };
     let task = |(task, lines): (Id<Task>, Vec<String>)| pb::TaskExplanation {
         task: task.to_string(),
+        disk_condition: disk_condition(task).filter(|line| lines.contains(line)),
         lines,
     };
     let tasks = explanation.tasks.into_iter().map(task).collect();
     pb::ExplainResponse {
         tasks,
         update: explanation.update,
+        is_update_delayed: explanation.is_update_delayed,
         egress: explanation.egress,
         ..Default::default()
     }

@@ -92,6 +92,8 @@ struct Inner {
     stop: CancellationToken,
     /// The stack that the caller is limited to; `None` for swarm-wide access.
     stack: Option<String>,
+    /// The caller's credential, if it is a provisioner's.
+    provisioner: Option<skep_api::AccessSpec>,
     /// The caller's identity, for the audit log.
     by: Author,
     /// For the revisions that this call creates.
@@ -130,6 +132,7 @@ impl Control {
             provenance: Default::default(),
             announcement: None,
             offers_shell: false,
+            provisioner: None,
             caller: None,
             write_lock: Arc::default(),
             accept_rates: Arc::default(),
@@ -344,7 +347,7 @@ impl pb::control_server::Control for Control {
         let explanation = pb::ExplainResponse {
             unmet_dependencies: unmet_dependencies(&reader.view(), service),
             disconnected_nodes: skep_manager_core::disconnected_nodes(&view, service),
-            ..list::explanation(explain_service(&reader.view(), service, reader.clock.now()))
+            ..list::explanation(&reader.view(), explain_service(&reader.view(), service, reader.clock.now()))
         };
         schedule::with_runs(&reader.view(), service, reader.clock.now(), explanation)
     }

@@ -3,7 +3,6 @@
 //! A visitor's services also have a row for each save that no service uses, such as the last one of a
 //! removed service. Its ID is `STACK/SERVICE`, which `GetProject` accepts.
 
-use skep_api::capability::{INTERPRETERS, STATIC_SITES};
 use skep_api::{
     Error, Provenance, Result, RevisionOrigin, STACK_LABEL, Service, ServiceSpec, Tenant, Time,
     excerpt,
@@ -326,10 +325,9 @@ fn visitor_row(view: &View, tenant: &Tenant, date: Time) -> pb::Visitor {
             history.as_ref().map(|it| it.versions(&service.spec.name)).unwrap_or_default();
         let failed = history.as_ref().and_then(|it| it.failed_save(&service.spec.name));
         let saved = versions.iter().find(|version| version.save.is_some());
-        let needs = service.workload.as_ref().map(|it| it.capabilities()).unwrap_or_default();
         let mut shown = pb::VisitorService::default();
         (shown.id, shown.name) = (service.id.to_string(), service.spec.name.clone());
-        shown.is_editable = needs.contains(&INTERPRETERS) || needs.contains(&STATIC_SITES);
+        shown.is_editable = service.workload.as_ref().is_some_and(|it| !it.content.is_compiled());
         shown.is_shared = visitor.is_some_and(|it| it.shares(service));
         shown.saved_at_ns = saved.map(|version| view.date_of_past(version.entry.at).as_nanos());
         shown.failed_image = failed.map(|version| version.image.to_owned()).unwrap_or_default();

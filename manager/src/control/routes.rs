@@ -1,7 +1,9 @@
 //! Lists routes with their certificates and errors.
 
+use std::collections::BTreeSet;
+
 use futures_util::{StreamExt, stream};
-use skep_api::Time;
+use skep_api::{Time, NodeState};
 use skep_manager_core::{RouteStatus, View, certificates, route_statuses};
 use skep_wire::{pb, to_status};
 use tonic::Request;
@@ -25,8 +27,12 @@ impl pb::routes_server::Routes for Control {
             .for_caller(request.extensions(), "ListRoutes")
             .map_err(|error| to_status(&error))?;
         let (visible, view) = (caller.view(), self.0.group.reader().view());
+        let ready = view.nodes().filter(|node| node.status.state == NodeState::Ready);
+        // A node has two such ports, but may report more.
+        let closed = ready.flat_map(|node| node.description.closed_route_ports.iter().take(2));
+        let closed = BTreeSet::from_iter(closed.map(|&port| u32::from(port)));
         let mut rows: Vec<_> =
-            route_statuses(&view, &visible).into_iter().map(|status| row(&view, status)).collect();
+            route_statuses(&view, &visible).into_iter().map(|status| row(&view, status, &closed)).collect();
         rows.extend(swarm_rows(&view).filter(|_| caller.0.stack.is_none()));
         let batches =
             stream::iter(rows).chunks(BATCH_MAX).map(|routes| pb::ListRoutesResponse { routes });
@@ -79,7 +85,7 @@ fn swarm_rows(view: &View) -> impl Iterator<Item = pb::RouteStatus> {
     })
 }
 
-fn row(view: &View, status: RouteStatus<'_>) -> pb::RouteStatus {
+fn row(view: &View, status: RouteStatus<'_>, closed_ports: &BTreeSet<u32>) -> pb::RouteStatus {
     let RouteStatus { route, service, tasks, mut errors, .. } = status;
     let certificate = certificates::status(view, &route.host);
     if !certificate.error.is_empty() {
@@ -105,5 +111,6 @@ fn row(view: &View, status: RouteStatus<'_>) -> pb::RouteStatus {
         certificate_expires_ns: certificate.expires_at.map(Time::as_nanos),
         certificate_renews_ns: certificate.renews_at.map(Time::as_nanos),
         errors,
+        closed_ports: closed_ports.iter().copied().collect(),
     }
 }

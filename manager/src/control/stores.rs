@@ -89,7 +89,7 @@ impl StoreService {
             format!("{error}; its data stays as a copy until `skep store rm {id}`")
         } else if StoreCopy::is_tracked(&view, record) {
             // After a rebuild or a removal, the node is not expected to return.
-            if view.is_home_removed(record.home()) {
+            if view.is_home_removed(record.home) {
                 return None;
             }
             format!("{error}; the swarm takes care of its files when it returns")
@@ -246,13 +246,13 @@ fn chunks(
 
 /// The node that serves the store, if it is ready.
 fn ready_node(view: &View, record: StoreRecord) -> Result<&Node> {
-    let node = view.node(job_node(view, record.home())?);
+    let node = view.node(job_node(view, record.home)?);
     node.filter(|it| it.status.state == NodeState::Ready).ok_or_else(|| unavailable(view, record))
 }
 
 /// The name of the node that serves the store, and whether it is ready.
 fn home(view: &View, record: StoreRecord) -> (String, bool) {
-    match job_node(view, record.home()).ok().and_then(|node| view.node(node)) {
+    match job_node(view, record.home).ok().and_then(|node| view.node(node)) {
         Some(node) => (node.description.hostname.clone(), node.status.state == NodeState::Ready),
         None => (host_name(view, record.home), false),
     }

@@ -65,12 +65,12 @@ impl Inner {
     /// The service that reads and writes tenants for the caller. A provisioner's credential covers no
     /// stack, so it gets the whole state, and [`Self::manages`] limits it instead.
     fn for_tenants(&self) -> Self {
-        let stack = self.stack.clone().filter(|_| self.provisioner().is_none());
+        let stack = self.stack.clone().filter(|_| self.provisioner.is_none());
         Self { stack, ..self.clone() }
     }
 
     fn manages(&self, tenant: &Tenant) -> bool {
-        self.provisioner().is_none_or(|rights| rights.allows(&tenant.template))
+        self.provisioner.as_ref().is_none_or(|it| it.allows_template(&tenant.template))
     }
 
     fn find_tenant<'a>(&self, view: &'a View, name: &str) -> Result<&'a Tenant> {
@@ -110,8 +110,8 @@ impl Inner {
         let admit = |view: &View, ids: &mut IdGen| {
             let requests = put.tenants.iter().map(|change| request(view, &put, change));
             let requests = requests.collect::<Result<Vec<_>>>()?;
-            if let Some(rights) = self.provisioner() {
-                requests.iter().try_for_each(|it| check_provisioner_request(view, &rights, it))?;
+            if let Some(rights) = &self.provisioner {
+                requests.iter().try_for_each(|it| check_provisioner_request(view, rights, it))?;
             }
             let (changes, after, mut warnings) = admit_put_tenants(view, &requests, now, ids)?;
             // They name other owners' routes.

@@ -153,6 +153,7 @@ impl Dispatcher {
             // Includes nodes that an earlier leader waited for, to record when this leader began to wait.
             let mut node = node.clone();
             node.status.state = NodeState::Unknown;
+node.status.is_relayed = false;
             node.status.message =
                 "Node moved to \"unknown\" state due to leadership change in cluster".to_owned();
             changes.push(Change::Update(Object::Node(node)));
@@ -244,9 +245,8 @@ impl Inner {
         let down = move |node: &mut Node| {
             node.status.state = NodeState::Down;
             node.status.message = why.message().to_owned();
-            if let Some(date) = seen {
-                node.description.set_last_seen(date);
-            }
+node.status.is_relayed = false;
+            node.description.last_seen = seen.or(node.description.last_seen);
         };
         match self.nodes.update(node, down).await {
             // A session opened during this write saw the node as ready and wrote nothing, so the node
@@ -284,6 +284,7 @@ impl Inner {
             node.description = description.clone();
             node.status.state = NodeState::Ready;
             node.status.message.clear();
+node.status.is_relayed = false;
             node.status.addr.clone_from(&addr);
             node.status.mesh_port = mesh_port;
         };
@@ -392,10 +393,13 @@ impl Inner {
     /// Notes in a node's status that the mesh cannot reach it, or that it has fallen back to TCP.
     fn note_reachability(self: &Arc<Self>, node: Id<Node>, around: &[String]) {
         let view = self.group.reader().view();
-        let message =
-            self.relay.status_message(node).unwrap_or_else(|| reachability::message(&view, around));
+        let unreachable = self.relay.status_message(node);
+        let (message, is_relayed) = unreachable.unwrap_or_else(|| (reachability::message(&view, around), false));
         if view.node(node).is_some_and(|node| node.status.message != message) {
-            self.note(node, move |node| node.status.message.clone_from(&message));
+            self.note(node, move |node| {
+node.status.message.clone_from(&message);
+node.status.is_relayed = is_relayed;
+});
         }
     }
 

@@ -69,9 +69,7 @@ impl Inner {
         let (start, now, quiet) = (start.unwrap_or(0), self.now(), self.quiet_time(node));
         let is_proven = self.presence.lock().entry(node).or_default().request(start, now, quiet);
         if is_proven || self.is_duplicate(node) {
-            let mut conditions = description.conditions();
-            conditions.push(DuplicateIdentity);
-            description.set_conditions(&conditions);
+            description.conditions.insert(DuplicateIdentity);
         }
     }
 
@@ -82,9 +80,7 @@ impl Inner {
         presence.heard = now;
         if self.is_duplicate(node) && presence.is_quiet(now, self.quiet_time(node)) {
             self.note(node, |node| {
-                let mut conditions = node.description.conditions();
-                conditions.retain(|condition| *condition != DuplicateIdentity);
-                node.description.set_conditions(&conditions);
+                node.description.conditions.remove(&DuplicateIdentity);
             });
         }
     }

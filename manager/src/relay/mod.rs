@@ -69,15 +69,17 @@ impl Relay {
         pb::relay_server::RelayServer::new(self.clone()).max_decoding_message_size(FRAME_BYTES_MAX)
     }
 
-    /// The status message of a node that accepts no mesh connections.
-    pub(crate) fn status_message(&self, node: Id<Node>) -> Option<String> {
+    /// The status message of a node that accepts no mesh connections, and whether it is relayed.
+    pub(crate) fn status_message(&self, node: Id<Node>) -> Option<(String, bool)> {
         let nodes = self.nodes.lock();
         let peer = nodes.get(&node).filter(|peer| peer.probes.is_unreachable())?;
-        let consequence = match peer.listener.as_ref().is_some_and(|sender| !sender.is_closed()) {
+        let is_relayed = peer.listener.as_ref().is_some_and(|sender| !sender.is_closed());
+let consequence = match is_relayed {
             true => "the node connects outbound, or a manager relays its traffic",
             false => "other nodes cannot connect to its tasks",
         };
-        Some(format!("mesh address {} is unreachable: {consequence}", self.mesh_addr(node)?))
+        let message = format!("mesh address {} is unreachable: {consequence}", self.mesh_addr(node)?);
+Some((message, is_relayed))
     }
 
     /// The nodes to probe now. Also forgets removed nodes.

@@ -71,11 +71,11 @@ impl Job {
                     node: to.home.to_string(),
                 });
                 let job = pb::SendStore { id: from.id.to_string(), successor };
-                at(from.home(), job, NodeJob::SendStore, GroupJob::Send)
+                at(from.home, job, NodeJob::SendStore, GroupJob::Send)
             }
             Self::Receive { to, bytes_max, tenant } => {
                 let job = pb::ReceiveStore { id: to.id.to_string(), bytes_max, tenant };
-                at(to.home(), job, NodeJob::ReceiveStore, GroupJob::Receive)
+                at(to.home, job, NodeJob::ReceiveStore, GroupJob::Receive)
             }
             Self::Load { id, tenant } => {
                 for_group(GroupJob::Load(pb::LoadStore { id: id.to_string(), tenant }))

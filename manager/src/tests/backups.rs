@@ -42,7 +42,7 @@ async fn a_request_is_covered_only_by_a_later_snapshot_or_a_confirmed_commit() {
     let (mut settings, _) = prepare(&root).await;
     let Manager { backups, group, .. } = &world.manager;
     let place = async |id| {
-        let record = StoreRecord { id: Id::from_u128(id), home: node() };
+        let record = StoreRecord { id: Id::from_u128(id), home: node().into() };
         group
             .propose(vec![world.manager.view().put_record("a/default", "a", &record)])
             .await
@@ -92,8 +92,8 @@ async fn a_node_uploads_only_its_own_data() {
     let (view, thief) = (world.manager.view(), Id::from_u128(8));
     let mut stolen = Node { id: thief, seat: None, ..view.node(node()).unwrap().clone() };
     (stolen.role, stolen.spec.role) = (NodeRole::Worker, NodeRole::Worker);
-    let own = StoreRecord { id: Id::from_u128(1), home: thief };
-    let other = StoreRecord { id: Id::from_u128(2), home: node() };
+    let own = StoreRecord { id: Id::from_u128(1), home: thief.into() };
+    let other = StoreRecord { id: Id::from_u128(2), home: node().into() };
     let changes = vec![
         Change::Create(Object::Node(stolen)),
         settings.admit_put(&view).unwrap(),

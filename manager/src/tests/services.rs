@@ -57,7 +57,7 @@ async fn a_service_shows_the_specs_it_had_and_goes_back_to_any_of_them() {
         component.expect("a component").registry_auth.clone()
     };
     assert!(service.history.iter().all(|r| auth(r.spec.as_ref()).is_none()));
-    let workload = service.workload.as_ref().map(|workload| workload.platform.as_str());
+    let workload = service.workload.as_ref().map(|workload| workload.wasi.as_str());
     assert_eq!(workload, Some("wasip2"), "known since it was looked up");
 
     // The first spec is of version 0, which is not "the one before".

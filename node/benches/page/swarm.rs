@@ -215,7 +215,7 @@ fn description(hostname: &str) -> NodeDescription {
         hostname: hostname.to_owned(),
         cpus: NanoCpus(4_000_000_000),
         memory: Bytes::mib(16 << 10),
-        platforms: BTreeSet::from(["wasip2".to_owned()]),
+        capabilities: BTreeSet::from(["wasip2", "trigger:command", "trigger:http"].map(str::to_owned)),
         ..Default::default()
     }
 }
@@ -249,8 +249,7 @@ impl ResolveImage for Images {
     }
 
     fn known(&self, _: &str) -> Option<Workload> {
-        let platform = "wasip2".to_owned();
-        Some(Workload { kind: WorkloadKind::Http, platform, needs: Vec::new() })
+        Some(Workload::new(WorkloadKind::Http, "wasip2"))
     }
 
     fn loaded(&self, _: &str) -> Option<(String, ImageInfo)> {

@@ -64,7 +64,7 @@ pub(crate) fn warnings(config: &NodeConfig, buses: &Buses) -> Vec<String> {
 /// Names that lead to the same device now count as one.
 pub(crate) fn advertise(config: &NodeConfig, description: &mut NodeDescription) {
     let all = offered(config);
-    let (mut devices, mut groups) = (Vec::new(), Vec::<Vec<&str>>::new());
+    let (mut devices, mut groups) = (Vec::new(), Vec::<Vec<String>>::new());
     for (name, path, unit) in &all {
         let found = fs::metadata(path);
         if let (Err(error), None) = (&found, unit) {
@@ -72,12 +72,12 @@ pub(crate) fn advertise(config: &NodeConfig, description: &mut NodeDescription) 
         }
         let device = found.ok().map(|found| (found.rdev(), *unit));
         match devices.iter().position(|other: &Option<_>| other.is_some() && *other == device) {
-            Some(at) => groups[at].push(name),
+            Some(at) => groups[at].push(name.clone()),
             None => {
                 devices.push(device);
-                groups.push(vec![name.as_str()]);
+                groups.push(vec![name.clone()]);
             }
         }
     }
-    description.offer_serial_ports(&groups);
+    description.devices = groups;
 }

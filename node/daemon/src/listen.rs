@@ -50,6 +50,14 @@ pub(crate) async fn finish_requests() {
     let _ = tokio::time::timeout(DRAIN_MAX, UNANSWERED.wait()).await;
 }
 
+/// The daemon's bound listeners.
+#[derive(Clone, Default)]
+pub(crate) struct Listening {
+    pub(crate) descriptions: Vec<String>,
+    /// The first that requires credentials.
+    pub(crate) tls: Option<SocketAddr>,
+}
+
 /// A socket's access control.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Guard {
@@ -68,8 +76,8 @@ pub(crate) async fn open(
     config: &NodeConfig,
     routes: &Routes,
     stop: &CancellationToken,
-) -> Result<Vec<String>> {
-    let mut descriptions = Vec::new();
+) -> Result<Listening> {
+    let (mut descriptions, mut tls) = (Vec::new(), None);
     for listen in &config.listen {
         match listen {
             Listen::Unix(path) => {
@@ -82,11 +90,14 @@ pub(crate) async fn open(
                 )));
             }
             Listen::Tcp(address) => {
-                descriptions.push(open_tcp(address, config, routes, stop).await?)
+                let bound = open_tcp(address, config, routes, stop).await?;
+                let how = if config.tls.is_some() { "certificates or tokens" } else { "plaintext" };
+                descriptions.push(format!("tcp://{bound} ({how})"));
+                tls = tls.or(config.tls.as_ref().map(|_| bound));
             }
         }
     }
-    Ok(descriptions)
+    Ok(Listening { descriptions, tls })
 }
 
 async fn open_tcp(
@@ -94,7 +105,7 @@ async fn open_tcp(
     config: &NodeConfig,
     routes: &Routes,
     stop: &CancellationToken,
-) -> Result<String> {
+) -> Result<SocketAddr> {
     let failed = |error: io::Error| {
         Error::new(ErrorKind::Unavailable, format!("can't listen on tcp://{address}: {error}"))
             .hint("set -H to an address of this machine and a free port")
@@ -102,7 +113,6 @@ async fn open_tcp(
     let listener = Listener::bind_host(address).await.map_err(failed)?;
     let bound = listener.local_addr().map_err(failed)?;
     let acceptor = api_tls(config, bound)?;
-    let how = if acceptor.is_some() { "certificates or tokens" } else { "plaintext" };
     let guard = if acceptor.is_some() { Guard::Closed } else { Guard::OpenLoopback };
     tokio::spawn(skep_api::essential_task(serve_tcp(
         listener,
@@ -111,7 +121,7 @@ async fn open_tcp(
         routes.clone(),
         stop.clone(),
     )));
-    Ok(format!("tcp://{bound} ({how})"))
+    Ok(bound)
 }
 
 /// The TLS of the API at `address`, or `None` where the settings allow plaintext.

@@ -167,12 +167,12 @@ async fn resume_and_listen(
     let config = &swarm.machine().config;
     let mut places = listen::open(config, routes, serving).await?;
     if let Some(address) = config.metrics_addr {
-        places.push(listen::open_metrics(address, routes, serving).await?);
+        places.descriptions.push(listen::open_metrics(address, routes, serving).await?);
     }
     if let Some(plugin) = &swarm.machine().plugin {
         plugin.listen().await?;
     }
-    for place in &places {
+    for place in &places.descriptions {
         tracing::info!("listening on {place}");
     }
     swarm.set_listening(places);

@@ -20,8 +20,6 @@ use zeroize::Zeroizing;
 
 use crate::reload;
 
-/// The label in which a node reports where its key is.
-pub(crate) const LABEL: &str = "skep.seal_key";
 
 type Bytes = Zeroizing<[u8; SealKey::LEN]>;
 

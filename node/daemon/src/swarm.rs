@@ -16,6 +16,7 @@ use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard, watch};
 use tonic::service::Routes as Services;
 
 use self::addressing::NodeAddresses;
+use crate::listen::Listening;
 use crate::config::NodeConfig;
 use crate::control::Service;
 use crate::data_directory::DataDirectory;
@@ -60,7 +61,7 @@ pub struct Swarm {
     machine: Arc<Machine>,
     description: NodeDescription,
     routes: Routes,
-    listening: OnceLock<Vec<String>>,
+    listening: OnceLock<Listening>,
     state: RwLock<State>,
     restart: Restart,
     /// Why the join from the daemon's settings has not succeeded yet.
@@ -81,14 +82,16 @@ pub enum State {
 impl Swarm {
     pub(crate) fn new(machine: Machine, routes: Routes) -> Result<Arc<Self>> {
         let mut description = system::describe(&machine.config);
+        let mut architectures = skep_runtime::compiler_architectures();
         if machine.edition.is_worker_only() {
-            description.add_capability(skep_api::capability::WORKER_ONLY);
-            description.set_engine(skep_runtime::engine_name(), &[]);
+            description.capabilities.insert(skep_api::capability::WORKER_ONLY.to_owned());
+            architectures.clear();
         }
         if machine.config.no_exec {
-            description.add_capability(skep_api::capability::NO_EXEC);
+            description.capabilities.insert(skep_api::capability::NO_EXEC.to_owned());
         }
-        description.set_kept_compilers(&machine.runtime.kept_engines());
+        let (engine, kept) = (skep_runtime::engine_name(), machine.runtime.kept_engines());
+description.engine = skep_api::NodeEngine::new(&engine, &architectures, &kept);
         // A spec may name a directory as the flag does, or by its real path.
         let stated = machine.config.allow_binds.iter().flat_map(std::path::absolute);
         let real = machine.binds.directories().iter().cloned();
@@ -323,12 +326,12 @@ impl Swarm {
     }
 
     /// The node's listen addresses.
-    pub(crate) fn listening(&self) -> Vec<String> {
+    pub(crate) fn listening(&self) -> Listening {
         self.listening.get().cloned().unwrap_or_default()
     }
 
     /// Records the listen addresses once they are bound.
-    pub(crate) fn set_listening(&self, places: Vec<String>) {
+    pub(crate) fn set_listening(&self, places: Listening) {
         // Set only once; a second call has no effect.
         let _ = self.listening.set(places);
     }

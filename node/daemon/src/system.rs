@@ -5,7 +5,7 @@ use std::os::unix::net::UnixDatagram;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::CapabilitySet;
-use skep_api::{Bytes, NanoCpus, NodeDescription, map_of};
+use skep_api::{Bytes, NanoCpus, NodeDescription};
 use skep_runtime::ProcessLimits;
 
 use crate::config::NodeConfig;
@@ -39,18 +39,12 @@ pub(crate) fn describe(config: &NodeConfig) -> NodeDescription {
         memory: memory().min(limits.memory),
         tasks_max: Some(limits.tasks_max()),
         engine_version: env!("CARGO_PKG_VERSION").to_owned(),
-        engine_labels: map_of([(
-            seal_key::LABEL.to_owned(),
-            seal_key::place(config.seal_key_file.as_deref()).to_owned(),
-        )]),
+        seal_key: seal_key::place(config.seal_key_file.as_deref()).to_owned(),
         lowest_port: lowest_port(),
         generic: config.generic_resources.clone(),
-        platforms: Default::default(),
-        compiled: Default::default(),
-        issuer: None,
         level: skep_api::membership::FEATURE_LEVEL,
+        ..NodeDescription::default()
     };
-    description.set_engine(skep_runtime::engine_name(), &skep_runtime::compiler_architectures());
     description.advertise(
         PLATFORMS,
         &skep_runtime::trigger_names(),

@@ -282,12 +282,9 @@ impl Node {
                 },
                 engine: Engine {
                     engine_version: description.engine_version.clone(),
-                    labels: description
-                        .plain_engine_labels()
-                        .map(|(key, value)| (key.clone(), value.clone()))
-                        .collect_map(),
-                    plugins: PLUGINS,
-                    skep_capabilities: description.capabilities().map(str::to_owned).collect(),
+                    labels: description.engine_labels(),
+plugins: PLUGINS,
+                    skep_capabilities: capabilities(description),
                 },
                 tls_info: root.map(|root| root.of_node(description.issuer)).unwrap_or_default(),
             },
@@ -324,6 +321,13 @@ fn reachability(id: &str, all: &All) -> &'static str {
     } else {
         "unreachable"
     }
+}
+
+/// What a node advertises, and the features that its release implies.
+fn capabilities(node: &skep_api::NodeDescription) -> BTreeSet<String> {
+    let is_current = node.level >= skep_api::membership::FEATURE_LEVEL;
+    let implied = skep_api::capability::IMPLIED.iter().filter(|_| is_current);
+    node.capabilities.iter().cloned().chain(implied.map(|name| (*name).to_owned())).collect()
 }
 
 #[cfg(test)]

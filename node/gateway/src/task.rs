@@ -151,7 +151,7 @@ impl Task {
             status: Status::from(task),
             desired_state: task.desired.name(),
             networks_attachments: task.addresses.iter().filter_map(attachment).collect(),
-            generic_resources: generic::held(&task.generic_resources()),
+            generic_resources: generic::held(&task.generic),
             job_iteration: (is_job && !task.is_standing())
                 .then_some(Version { index: task.job_iteration }),
         }
@@ -226,6 +226,7 @@ mod tests {
             origin: Default::default(),
             job_iteration: 0,
             generic: Default::default(),
+node_labels: None,
             kill: None,
         }
     }

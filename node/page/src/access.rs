@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use skep_api::{Error, Provisioner, Role, parse_long_duration};
+use skep_api::{Error, Role, parse_long_duration};
 use skep_wire::pb;
 
 use crate::api::Api;
@@ -28,14 +28,13 @@ pub(crate) struct Creation {
 pub(crate) async fn list(State(api): State<Api>) -> Result<Json<Vec<Value>>, Failure> {
     let listed = api.control().list_accesses(pb::ListAccessesRequest {}).await.map_err(refused)?;
     let show = |access: pb::Access| {
-        let provisioner = access.stack.as_deref().and_then(Provisioner::of);
-        let role = Role::from(access.role()).name();
+        let role = Role::from(access.role());
         json!({
             "id": access.id,
             "name": access.name,
-            "role": if provisioner.is_some() { Provisioner::ROLE } else { role },
-            "stack": access.stack.as_ref().filter(|_| provisioner.is_none()),
-            "templates": provisioner.as_ref().map(|it| &it.templates),
+            "role": role.name(),
+            "stack": access.stack,
+            "templates": (role == Role::Provisioner).then_some(&access.templates),
             "expires": access.expires_at.map(nanos_to_millis),
             "created": created(access.meta),
         })
@@ -59,6 +58,7 @@ pub(crate) async fn create(
         role: pb::Role::from(role.parse::<Role>()?).into(),
         proof: token.proof(),
         stack: Some(stack).filter(|it| !it.is_empty()),
+        templates: Vec::new(),
         lifetime_ns: lifetime.map(skep_wire::nanos),
     };
     let access = api.control().create_access(request).await.map_err(refused)?.into_inner();

@@ -43,7 +43,7 @@ pub(crate) async fn list(
 async fn own_ports(api: &Api) -> Option<RoutePorts> {
     let name = api.node().info(pb::InfoRequest {}).await.ok()?.into_inner().node_id?;
     let node = api.control().get_node(pb::ByName { name }).await.ok()?.into_inner();
-    Some(RoutePorts::of(&Node::try_from(node).ok()?.description))
+    Some(Node::try_from(node).ok()?.description.route_ports)
 }
 
 /// Uses HTTPS where browsers trust the certificate, or where there is no HTTP.

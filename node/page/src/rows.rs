@@ -5,10 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use skep_api::capability::{INTERPRETERS, STATIC_SITES};
-use skep_api::{
-    CollectMap, Error, Mode, Network, Node, NodeRole, Notice, STACK_LABEL, Service, Task, Time,
-};
+use skep_api::{CollectMap, Error, Mode, Network, Node, NodeRole, STACK_LABEL, Service, Task, Time, TaskCause};
 use skep_wire::pb;
 
 /// All rows by their keys, each as the JSON that is sent.
@@ -61,8 +58,8 @@ pub(crate) fn node(node: &Node, leader: &str, is_reachable: bool) -> (String, Va
     json!({ "name": condition.name(), "text": format!("Its {condition}: {}", condition.remedy()) })
     })),
            "since": millis(node.status.since),
-           "seen": node.description.last_seen().map(millis),
-           "certificate": node.description.certificate_expiry().map(millis),
+           "seen": node.description.last_seen.map(millis),
+           "certificate": node.description.certificate_expiry.map(millis),
            "addr": node.status.addr,
            "cpus": node.description.cpus.0 as f64 / 1e9,
            "memory": node.description.memory.0,
@@ -136,8 +133,7 @@ pub(crate) fn service(
 
 /// Whether the editor can open it.
 pub(crate) fn has_sources(service: &Service) -> bool {
-    let needs = service.workload.as_ref().map(|it| it.capabilities()).unwrap_or_default();
-    needs.contains(&INTERPRETERS) || needs.contains(&STATIC_SITES)
+    service.workload.as_ref().is_some_and(|it| !it.content.is_compiled())
 }
 
 pub(crate) fn task(task: &Task, is_old: bool) -> (String, Value) {
@@ -150,7 +146,7 @@ pub(crate) fn task(task: &Task, is_old: bool) -> (String, Value) {
         "state": task.status.state.name(),
         "at": millis(task.status.at),
         "message": task.status.message,
-        "compiling": Notice::of(&task.status.message) == Some(Notice::Compiling),
+        "compiling": task.status.cause == Some(TaskCause::Compiling),
         "err": task.status.err,
         "exit": task.status.exit.map(|exit| exit.code),
         "restarts": task.status.restarts,

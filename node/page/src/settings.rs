@@ -36,6 +36,8 @@ struct Port {
     udp: bool,
     host: bool,
     name: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    address: Option<std::net::IpAddr>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -82,6 +84,7 @@ impl Settings {
             udp: port.protocol == Protocol::Udp,
             host: port.mode == PublishMode::Host,
             name: port.name.clone(),
+address: port.host_ip,
         });
         let routes = RouteSpec::written(&spec.labels);
         let secrets = component.secrets.iter().map(SecretFile::of).collect();
@@ -126,6 +129,7 @@ fn apply(
             target: port.target,
             published: port.published,
             mode: if port.host { PublishMode::Host } else { PublishMode::Ingress },
+host_ip: port.address,
         };
         spec.endpoint.ports = after.ports.iter().map(config).collect();
     }

@@ -366,6 +366,10 @@ enum OutcomeDef {
         #[serde(with = "BytesDef")]
         limit: Bytes,
     },
+    OutOfTenantMemory {
+        #[serde(with = "BytesDef")]
+        limit: Bytes,
+    },
     Stopped,
     Killed,
     Failed(String),

@@ -110,9 +110,7 @@ pub fn host_links(import: &str) -> bool {
 /// platform that its exports require.
 pub fn required_platform(entry: &str, imports: &[String]) -> String {
     let uses_0_3 = imports.iter().any(|import| is_wasi_0_3(import));
-    let is_plain = imports.iter().all(|import| is_core(import) && !import.ends_with(WASI_0_3_RC));
-    let platform = if uses_0_3 { Workload::PLATFORM_0_3 } else { entry };
-    [platform, if is_plain { "" } else { Workload::PLATFORM_APPS }].concat()
+    if uses_0_3 { Workload::PLATFORM_0_3 } else { entry }.to_owned()
 }
 
 /// Whether an import or export belongs to WASI 0.3.

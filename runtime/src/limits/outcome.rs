@@ -23,6 +23,11 @@ pub enum Outcome {
         /// The limit of all tasks together.
         limit: Bytes,
     },
+    /// It ended after an allocation above its tenant's quota was refused.
+    OutOfTenantMemory {
+        /// The quota.
+        limit: Bytes,
+    },
     /// An HTTP task was stopped, and finished its requests.
     Stopped,
     /// It was stopped, and killed when its grace period expired.
@@ -40,7 +45,7 @@ impl Outcome {
             Self::Stopped => 0,
             Self::Trapped(_) => 134,
             Self::OutOfMemory { .. } | Self::OutOfGuestMemory { .. } | Self::Killed => 137,
-            Self::Failed(_) => 1,
+            Self::OutOfTenantMemory { .. } | Self::Failed(_) => 1,
         }
     }
 
@@ -70,6 +75,11 @@ impl fmt::Display for Outcome {
                 f,
                 "task: out of memory (limit {} for all tasks of this node together): \
                  it was furthest above its memory reservation",
+                spaced(*limit)
+            ),
+            Self::OutOfTenantMemory { limit } => write!(
+                f,
+                "task: out of memory: the tenant's memory quota of {} is exhausted",
                 spaced(*limit)
             ),
             Self::Stopped => f.write_str("stopped"),

@@ -41,12 +41,12 @@ fn any_version_of_the_line_is_offered_and_no_other() {
 }
 
 #[test]
-fn imports_beyond_plain_wasi_need_a_node_that_runs_apps() {
+fn only_an_import_of_wasi_0_3_changes_the_platform() {
     for (import, platform) in [
         ("wasi:io/poll@0.2.3", "wasip2"),
-        ("fermyon:spin/sqlite@2.0.0", "wasip2+apps"),
-        ("office:printer/paper@0.3.0", "wasip2+apps"),
-        ("wasi:http/types@0.3.0-rc-2026-03-15", "wasip3+apps"),
+        ("fermyon:spin/sqlite@2.0.0", "wasip2"),
+        ("office:printer/paper@0.3.0", "wasip2"),
+        ("wasi:http/types@0.3.0-rc-2026-03-15", "wasip3"),
     ] {
         assert_eq!(required_platform("wasip2", &[import.to_owned()]), platform);
         assert!(host_links(import));

@@ -277,7 +277,7 @@ fn is_explained(view: &View, service: &Service, slot: Slot) -> bool {
         || gave_up(view, service, slot)
         || view.tasks_in(service.id, slot).any(|task| {
             task.spec_version == service.spec_version
-                && task.status.verdict() == Some(skep_api::Verdict::RolledBack)
+                && task.status.verdict == Some(skep_api::Verdict::RolledBack)
                 && crate::invariants::others(view, task)
                     .any(|it| it.status.state == TaskState::Running)
         })

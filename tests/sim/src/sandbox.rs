@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skep_api::Digest;
+use skep_api::{Digest, TaskError};
 use skep_worker_core::{Cause, Ending};
 
 use crate::chance::Chance;
@@ -118,12 +118,13 @@ impl Image {
         luck: Luck,
         is_job: bool,
     ) -> Option<(Duration, Ending)> {
-        let trap = || Ending::Broken { code: 134, why: "trap: unreachable".to_owned() };
+        let trap = || Ending::Broken { code: 134, why: TaskError::new("trap: unreachable", None) };
         match (self, luck) {
             (Self::Crash, Luck::Bad) => Some((chance.millis(0, 30_000), Ending::Exited(1))),
             (Self::Broken, Luck::Bad) => Some((chance.millis(0, 300), trap())),
             (Self::Sick, Luck::Bad) => {
-                let why = "task: non-zero exit (137): dockerexec: unhealthy container".to_owned();
+                let why = "task: non-zero exit (137): dockerexec: unhealthy container";
+let why = TaskError::new(why, None);
                 Some((chance.millis(2_000, 40_000), Ending::Broken { code: 137, why }))
             }
             (Self::Exit, Luck::Bad) => Some((chance.millis(0, 20_000), Ending::Exited(0))),

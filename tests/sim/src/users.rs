@@ -99,7 +99,7 @@ fn create_service(
     let changes = admitted.map(|mut changes| {
         let kinds = [WorkloadKind::Http, WorkloadKind::Command];
         let workload =
-            Workload { kind: chance.pick(&kinds), platform: "wasip2".to_owned(), needs: vec![] };
+            Workload::new(chance.pick(&kinds), "wasip2");
         for change in &mut changes {
             if let Change::Create(Object::Service(service)) = change {
                 service.workload = Some(workload.clone());
@@ -278,7 +278,7 @@ pub(crate) fn new_node(id: Id<Node>, number: u64, chance: &mut Chance) -> Node {
             hostname: format!("n{number}"),
             os: "linux".to_owned(),
             arch: "x86_64".to_owned(),
-            platforms: ["wasip2".to_owned()].into(),
+            capabilities: ["wasip2", "trigger:command", "trigger:http"].map(str::to_owned).into(),
             ..NodeDescription::default()
         },
         status: NodeStatus { state: NodeState::Unknown, ..NodeStatus::default() },

@@ -7,10 +7,7 @@ mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{
-    Assignments, AssignmentsKind, Digest, ExitInfo, Id, Node, Task, TaskReport, TaskState,
-    TaskStatus, Time,
-};
+use skep_api::{Assignments, AssignmentsKind, Digest, ExitInfo, Id, Node, Task, TaskReport, TaskState, TaskStatus, Time, TaskError};
 use skep_worker_core::{
     Contact, Ending, Kept, Observed, RECALL_AFTER, Run, Schedules, Step, WantedSet,
 };
@@ -208,8 +205,8 @@ impl Worker {
                         let retry_at = turn.now.after(turn.chance.millis(1_000, 5_000));
                         entry.next = Some((retry_at, Happens::Prepared(Ok(()), Some(digest))));
                     } else {
-                        let (why, cause) = ("no link".to_owned(), skep_worker_core::Cause::Passing);
-                        entry.seen.run = Run::Refused { why, cause, at };
+                        let (why, cause) = ("no link", skep_worker_core::Cause::Passing);
+                        entry.seen.run = Run::Refused { why: TaskError::new(why, None), cause, at };
                     }
                 }
                 Some(Happens::Prepared(Ok(()), digest)) => {
@@ -217,7 +214,7 @@ impl Worker {
                     entry.seen.run = Run::Prepared;
                 }
                 Some(Happens::Prepared(Err((why, cause)), _)) => {
-                    entry.seen.run = Run::Refused { why, cause, at };
+                    entry.seen.run = Run::Refused { why: TaskError::new(why, None), cause, at };
                 }
                 Some(Happens::Ended(how)) => {
                     if matches!(how, Ending::Exited(0)) {
@@ -324,8 +321,8 @@ impl Worker {
             .is_some_and(|all| recorded.iter().any(|it| !all.contains(it)))
         {
             let at = turn.now.after(std::time::Duration::from_millis(self.skew_ms));
-            let (why, cause) = ("a volume is missing".to_owned(), skep_worker_core::Cause::Missing);
-            entry.seen.run = Run::Refused { why, cause, at };
+            let (why, cause) = ("a volume is missing", skep_worker_core::Cause::Missing);
+            entry.seen.run = Run::Refused { why: TaskError::new(why, None), cause, at };
             return;
         }
         let (image, digest) = Image::parse(&task.grant.image);

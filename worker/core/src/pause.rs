@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use skep_api::TaskState;
+use skep_api::{TaskState, TaskError};
 
 use crate::{Observed, Run, Step, Wanted};
 
@@ -36,8 +36,8 @@ pub fn step_paused(wanted: Wanted<'_>, seen: &Observed, usual: Step) -> Step {
             let mut status = seen.status.clone();
             // Cron runs are assigned to one start of a task.
             status.restarts += 1;
-            status.err = "restarting, because one of its volumes is being restored".to_owned();
-            Step::Hold(status)
+            let why = "restarting, because one of its volumes is being restored";
+Step::Hold(status.with_error(TaskError::new(why, None)))
         }
         Run::Stopped(_) | Run::Prepared | Run::Refused { .. } => Step::Hold(seen.status.clone()),
         Run::Idle => Step::Wait(None),

@@ -61,19 +61,19 @@ impl ResumeAttempts {
 
 #[cfg(test)]
 mod tests {
-    use skep_api::{TaskStatus, Verdict};
+    use skep_api::{TaskError, TaskStatus, Verdict};
 
     use super::*;
 
     fn refused(second: u64) -> Observed {
         let status = TaskStatus { state: TaskState::Running, ..TaskStatus::default() };
-        let (why, at) = ("no registry".to_owned(), Time::from_secs(second));
+        let (why, at) = (TaskError::new("no registry", None), Time::from_secs(second));
         Observed {
             has_served: false,
             stored: TaskStatus::default(),
             status: status.with_verdict(Verdict::Unconfirmed),
             run: Run::Refused { why, cause: Cause::Passing, at },
-            notice: String::new(),
+            notice: TaskError::default(),
             health: None,
             health_said: String::new(),
             stop_grace: Duration::ZERO,
@@ -102,7 +102,7 @@ mod tests {
                 panic!("the task is retried");
             };
             assert_eq!((status.state, status.err.as_str()), (TaskState::Failed, "no registry"));
-            assert_eq!(status.verdict(), Some(Verdict::Unconfirmed));
+            assert_eq!(status.verdict, Some(Verdict::Unconfirmed));
         }
     }
 

@@ -38,9 +38,7 @@
 
 use std::time::Duration;
 
-use skep_api::{
-    Assignment, ExitInfo, RestartCondition, RestartPolicy, TaskState, TaskStatus, Time,
-};
+use skep_api::{Assignment, ExitInfo, RestartCondition, RestartPolicy, TaskState, TaskStatus, Time, TaskCause, TaskError};
 
 use crate::{HealthState, Withheld, is_standby};
 
@@ -73,7 +71,7 @@ pub struct Observed {
     /// The state of its run.
     pub run: Run,
     /// A problem of a running task, such as a port that cannot be opened; empty if none.
-    pub notice: String,
+    pub notice: TaskError,
     /// Its health, if it has a check.
     pub health: Option<HealthState>,
     /// The output of the last failed check.
@@ -108,7 +106,7 @@ pub enum Run {
     /// It could not be prepared or started.
     Refused {
         /// Why, for `service ps`.
-        why: String,
+        why: TaskError,
         /// Whether a retry may succeed.
         cause: Cause,
         /// The time of the failure.
@@ -152,7 +150,7 @@ pub enum Ending {
         /// The code shown for it.
         code: i32,
         /// What happened, for `service ps`.
-        why: String,
+        why: TaskError,
     },
 }
 
@@ -189,7 +187,7 @@ impl Observed {
             stored: task.status.clone(),
             status: task.status.clone(),
             run: Run::Idle,
-            notice: String::new(),
+            notice: TaskError::default(),
             health: None,
             health_said: String::new(),
             stop_grace: task.grant.stop_grace,
@@ -214,6 +212,7 @@ impl Observed {
                 // A request handler exits cleanly when stopped, even if unhealthy.
                 let exit = if code == 0 { "" } else { &format!("non-zero exit ({code}): ") };
                 let why = format!("task: {exit}unhealthy: {}", self.health_said);
+let why = TaskError::new(why, TaskCause::Unhealthy);
                 Run::Ended { how: Ending::Broken { code, why }, at: now }
             }
             _ => Run::Stopped(Some(ExitInfo { code })),
@@ -281,18 +280,16 @@ impl Observed {
             state,
             at: now,
             message: message.into(),
-            err: String::new(),
-            exit: None,
             restarts: self.status.restarts,
             failures: self.status.failures,
-            has_served: false,
             started_at: self.status.started_at,
+            ..TaskStatus::default()
         }
     }
 
     /// A state with an error. It keeps the previous message, as Swarm's agent does.
-    pub(crate) fn troubled(&self, state: TaskState, err: &str, now: Time) -> TaskStatus {
-        TaskStatus { state, at: now, err: err.to_owned(), exit: None, ..self.status.clone() }
+    pub(crate) fn troubled(&self, state: TaskState, error: &TaskError, now: Time) -> TaskStatus {
+        TaskStatus { state, at: now, exit: None, ..self.status.clone() }.with_error(error.clone())
     }
 }
 
@@ -352,10 +349,10 @@ pub fn shortened_grace(wanted: Wanted<'_>, seen: &Observed, left: Duration) -> O
 
 /// The step for a task that cannot run without managers. Its reported state is unchanged.
 fn withheld(why: Withheld, seen: &Observed, now: Time) -> Step {
-    let why = why.to_string();
+    let why = TaskError::new(why.to_string(), None);
     match seen.run {
         Run::Preparing | Run::Running => Step::Stop { grace: seen.stop_grace },
-        Run::Idle if seen.status.err == why => Step::Wait(None),
+        Run::Idle if seen.status.err == why.text => Step::Wait(None),
         _ => Step::Hold(seen.troubled(seen.status.state, &why, now)),
     }
 }
@@ -382,7 +379,7 @@ pub(crate) fn restart_by_policy(task: &Assignment, seen: &Observed, now: Time) -
     }
     let due = at.after(restart_delay(policy, &seen.restarted, at));
     // As on managers, one request must not keep a server down.
-    let is_urgent = end.has_served && policy.has_default_delay() && policy.max_attempts == 0;
+    let is_urgent = end.has_served && policy.backs_off() && policy.max_attempts == 0;
     if now < due && !is_urgent {
         return Some(Step::Wait(Some(due)));
     }
@@ -390,7 +387,7 @@ pub(crate) fn restart_by_policy(task: &Assignment, seen: &Observed, now: Time) -
         exit: end.exit,
         restarts: seen.status.restarts + 1,
         failures: seen.status.failures + 1,
-        ..seen.troubled(seen.status.state, &end.err, now)
+        ..seen.troubled(seen.status.state, &end.error(), now)
     }))
 }
 
@@ -410,7 +407,7 @@ pub(crate) fn restart_delay(
     restarts: &[Time],
     failed_at: Time,
 ) -> Duration {
-    let Some(last) = restarts.last().filter(|_| policy.has_default_delay()) else {
+    let Some(last) = restarts.last().filter(|_| policy.backs_off()) else {
         return policy.delay;
     };
     // The time between two restarts is a run and the delay after it. Starts that are backed off
@@ -467,10 +464,13 @@ fn ended(seen: &Observed, now: Time) -> Option<TaskStatus> {
 
 impl Ending {
     /// The exit code and message, unless it succeeded.
-    pub(crate) fn failure(&self) -> Option<(i32, String)> {
+    pub(crate) fn failure(&self) -> Option<(i32, TaskError)> {
         match self {
             Self::Exited(0) => None,
-            Self::Exited(code) => Some((*code, format!("task: non-zero exit ({code})"))),
+            Self::Exited(code) => {
+let why = format!("task: non-zero exit ({code})");
+Some((*code, TaskError::new(why, TaskCause::Exited)))
+}
             Self::Broken { code, why } => Some((*code, why.clone())),
         }
     }
@@ -503,14 +503,14 @@ fn go_on(desired: TaskState, seen: &Observed, now: Time) -> Step {
 /// replacement on another node. One that ran before the node's restart belongs here: a transient
 /// failure, such as a network that is not up yet, must not cost it a restart.
 /// [`crate::ResumeAttempts`] limits these retries.
-fn refused(seen: &Observed, why: &str, cause: Cause, at: Time, now: Time) -> Step {
+fn refused(seen: &Observed, why: &TaskError, cause: Cause, at: Time, now: Time) -> Step {
     let state = seen.status.state;
     let retry_at = at.after(RETRY_DELAY);
     if state < TaskState::Starting && cause != Cause::Missing {
         Step::Report(seen.troubled(TaskState::Rejected, why, now))
     } else if cause == Cause::Lasting {
         Step::Report(seen.troubled(TaskState::Failed, why, now))
-    } else if seen.status.err != why {
+    } else if seen.status.err != why.text {
         Step::Report(seen.troubled(state, why, now))
     } else if now >= retry_at {
         Step::Prepare
@@ -527,7 +527,7 @@ fn running(seen: &Observed, now: Time) -> Step {
     } else if resumed && seen.status.restarts == seen.stored.restarts {
         let (restarts, exit) = (seen.stored.restarts + 1, seen.status.exit);
         Step::Report(TaskStatus { restarts, exit, ..started })
-    } else if seen.status.err != seen.notice {
+    } else if seen.status.error() != seen.notice {
         // The previous run's exit status stays visible.
         let exit = seen.status.exit;
         Step::Report(TaskStatus { exit, ..seen.troubled(TaskState::Running, &seen.notice, now) })

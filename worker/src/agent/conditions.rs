@@ -24,9 +24,7 @@ pub(crate) fn describe(
 }
 
 fn with(node: &NodeDescription, conditions: &[NodeCondition]) -> NodeDescription {
-    let mut node = node.clone();
-    node.set_conditions(conditions);
-    node
+    NodeDescription { conditions: conditions.iter().copied().collect(), ..node.clone() }
 }
 
 #[cfg(test)]

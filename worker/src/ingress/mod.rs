@@ -43,10 +43,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
-use skep_api::{
-    Assignment, CollectMap, DescriptorShares, NodeDescription, PortAddress, PortConfig, PortRoute,
-    Protocol, RoutePorts, TrustedProxies, WorkloadKind,
-};
+use skep_api::{Assignment, CollectMap, DescriptorShares, NodeDescription, PortAddress, PortConfig, PortRoute, Protocol, RoutePorts, TrustedProxies, WorkloadKind, TaskError};
 use skep_worker_core::WantedSet;
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
@@ -250,23 +247,26 @@ impl Publisher {
     }
 
     /// Why clients cannot reach a task through this node; empty if they can.
-    pub(crate) fn notice_for(&self, task: &Assignment) -> String {
-        let mut notices = vec![self.port_errors(&task.ports)];
-        notices
-            .extend(self.http_routes.has(task.service).then(|| self.http_routes.listeners.error()));
-        notices.retain(|notice| !notice.is_empty());
-        notices.join("; ")
+    pub(crate) fn notice_for(&self, task: &Assignment) -> TaskError {
+        let mut errors = self.port_errors(&task.ports);
+        if self.http_routes.has(task.service) {
+            errors.extend(self.http_routes.listeners.errors());
+        }
+        let (closed_ports, texts): (_, Vec<_>) = errors.into_iter().unzip();
+        TaskError { closed_ports, ..TaskError::new(texts.join("; "), None) }
     }
 
-    /// What is wrong with a task's ports; empty if nothing.
-    pub(crate) fn port_errors(&self, ports: &[PortConfig]) -> String {
-        let troubles = ports.iter().filter_map(|p| self.troubles.get(&(p.protocol, p.published)));
-        troubles.take(ERRORS_SHOWN_MAX).map(String::as_str).collect::<Vec<_>>().join("; ")
+    /// The first of a task's ports that are not open, each with the reason.
+    pub(crate) fn port_errors(&self, ports: &[PortConfig]) -> Vec<(u16, String)> {
+        let error = |it: &PortConfig| {
+            Some((it.published, self.troubles.get(&(it.protocol, it.published))?.clone()))
+        };
+        ports.iter().filter_map(error).take(ERRORS_SHOWN_MAX).collect()
     }
 
     /// Whether a failed port should be retried.
     pub(crate) fn wants_retry(&self) -> bool {
-        !self.troubles.is_empty() || !self.http_routes.listeners.error().is_empty()
+        !self.troubles.is_empty() || !self.http_routes.listeners.errors().is_empty()
     }
 
     async fn close_unpublished(&mut self) {

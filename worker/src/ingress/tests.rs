@@ -273,12 +273,12 @@ async fn a_port_in_use_is_a_trouble_until_it_is_free() {
     assert_eq!(world.publisher.retry().await, Troubles::Same);
     let ports = [PortConfig { published: port, target: TARGET, ..PortConfig::default() }];
     let trouble = format!("port {port} is in use by another process on this node");
-    assert_eq!(world.publisher.port_errors(&ports), trouble);
+    assert_eq!(world.publisher.port_errors(&ports), [(port, trouble)]);
     assert!(world.publisher.wants_retry());
 
     drop(other);
     assert_eq!(world.publisher.retry().await, Troubles::Changed);
-    assert_eq!(world.publisher.port_errors(&ports), "");
+    assert_eq!(world.publisher.port_errors(&ports), []);
     assert!(!world.publisher.wants_retry());
     assert_eq!(ask(port, "hello").await.expect("answered"), "hello");
 }

@@ -10,10 +10,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use hyper::{Request, Response};
-use skep_api::{
-    Assignment, CronOutcome, Digest, Durations, Error, OrderBy, Probe, StorageGrant, TaskState,
-    TenantGrant, Time, TriggerGrant, WorkloadKind,
-};
+use skep_api::{Assignment, CronOutcome, Digest, Durations, Error, OrderBy, Probe, StorageGrant, TaskState, TenantGrant, Time, TriggerGrant, WorkloadKind, TaskCause};
 use skep_images::{ImageStore, RunnableImage, RunnablePart};
 use skep_runtime::{
     AppPart, Child, ChildRequest, Component, FileTree, HttpBody, ImageFiles, Outcome, Plan,
@@ -45,7 +42,7 @@ pub(crate) trait Engine: Send + Sync + 'static {
     }
 
     /// A status message for the tasks that wait for an image.
-    fn progress(&self, _image: &str) -> Option<String> {
+    fn progress(&self, _image: &str) -> Option<(TaskCause, String)> {
         None
     }
 
@@ -256,10 +253,10 @@ impl Engine for Sandboxes {
         self.download(task, grant).await.map(|()| true)
     }
 
-    fn progress(&self, image: &str) -> Option<String> {
-        self.fetcher.progress(image).or_else(|| {
+    fn progress(&self, image: &str) -> Option<(TaskCause, String)> {
+        self.fetcher.progress(image).map(|text| (TaskCause::Downloading, text)).or_else(|| {
             let component = self.images.component(image)?.digest;
-            (!self.runtime.has_code(&component)).then(|| "compiling".to_owned())
+            (!self.runtime.has_code(&component)).then(|| (TaskCause::Compiling, "compiling".to_owned()))
         })
     }
 

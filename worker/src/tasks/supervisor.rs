@@ -25,10 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{
-    Assignment, AssignmentItem, Assignments, AssignmentsKind, Error, ErrorKind, HealthGrant, Id,
-    Node, NodeConditions, Service, Task, TaskReport, TaskStatus, Time, WorkloadKind,
-};
+use skep_api::{Assignment, AssignmentItem, Assignments, AssignmentsKind, Error, ErrorKind, HealthGrant, Id, Node, NodeConditions, Service, Task, TaskReport, TaskStatus, Time, WorkloadKind, TaskCause, TaskError};
 use skep_runtime::{Outcome, lock_secret};
 use skep_store::NodeStores;
 use skep_worker_core::{
@@ -168,7 +165,7 @@ struct Prepared {
 /// An event from a task's background futures.
 enum Event {
     Prepared(Id<Task>, Result<Prepared, Error>),
-    Progress(Id<Task>, String),
+    Progress(Id<Task>, Option<(TaskCause, String)>),
     Mismatch(Id<Task>, String),
     Ended(Id<Task>, Outcome),
     Stopped(Id<Task>, Outcome),
@@ -358,13 +355,13 @@ impl<E: Engine> Supervisor<E> {
                 entry.prepared = Some(prepared);
                 entry.seen.run = Run::Prepared;
             }
-            (Event::Progress(_, message), Run::Preparing) => {
-                if entry.set_progress(message) {
+            (Event::Progress(_, progress), Run::Preparing) => {
+                if entry.set_progress(progress) {
                     self.outbox.insert(id, report(id, &entry.seen.status));
                 }
             }
             (Event::Prepared(_, Err(error)), Run::Preparing) => {
-                entry.set_progress(storage::PREPARING.to_owned());
+                entry.set_progress(None);
                 entry.seen.run = refused(error, &self.parts.conditions);
             }
             (Event::Mismatch(_, text), Run::Running) => self.note_mismatch(id, text),
@@ -570,15 +567,19 @@ fn refused(error: Error, conditions: &NodeConditions) -> Run {
         ErrorKind::Unavailable => Cause::Passing,
         _ => Cause::Lasting,
     };
-    Run::Refused { why: error.to_task_error(conditions), cause, at: clock::steady() }
+    Run::Refused { why: TaskError::of_node(&error, conditions), cause, at: clock::steady() }
 }
 
 fn ending(outcome: &Outcome) -> Ending {
-    match outcome {
-        Outcome::Exited(code) => Ending::Exited(*code),
-        Outcome::Stopped => Ending::Exited(0),
-        other => Ending::Broken { code: other.exit_code(), why: other.to_string() },
-    }
+    let cause = match outcome {
+        Outcome::Exited(code) => return Ending::Exited(*code),
+        Outcome::Stopped => return Ending::Exited(0),
+        Outcome::OutOfMemory { .. } => Some(TaskCause::OutOfMemory),
+        Outcome::OutOfTenantMemory { .. } => Some(TaskCause::TenantOutOfMemory),
+        Outcome::OutOfGuestMemory { .. } => Some(TaskCause::NodeOutOfMemory),
+        _ => None,
+    };
+    Ending::Broken { code: outcome.exit_code(), why: TaskError::new(outcome.to_string(), cause) }
 }
 
 fn report(task: Id<Task>, status: &TaskStatus) -> TaskReport {

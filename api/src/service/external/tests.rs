@@ -15,7 +15,7 @@ fn check(test: &[&str]) -> Healthcheck {
 
 fn publish((published, target): (u16, u16)) -> PortConfig {
     let (protocol, mode) = (Protocol::Tcp, PublishMode::Ingress);
-    PortConfig { name: String::new(), protocol, target, published, mode }
+    PortConfig { name: String::new(), protocol, target, published, mode, host_ip: None }
 }
 
 #[test]

@@ -86,12 +86,11 @@ fn a_command_is_for_commands_and_a_fetch_for_handlers_too() {
 
 #[test]
 fn a_command_that_no_probe_stands_for_runs_in_the_shell() {
-    let workload =
-        |kind, platform: &str| Workload { kind, platform: platform.into(), needs: vec![] };
+    let compiled = Workload::new(WorkloadKind::Command, "wasip2");
     let all = [
-        workload(WorkloadKind::Http, "wasip2"),
-        workload(WorkloadKind::Command, "wasip2"),
-        workload(WorkloadKind::Command, "wasip3+apps,interpreters"),
+        Workload::new(WorkloadKind::Http, "wasip2"),
+        compiled.clone(),
+        Workload { content: crate::ImageContent::Interpreted, ..compiled },
     ];
     for (test, expected) in [
         (&["CMD-SHELL", "curl -f localhost || exit 1"][..], [""; 3]),
@@ -152,12 +151,8 @@ fn flags_of_curl_and_wget_shape_the_request() {
 
 #[test]
 fn a_check_is_refused_only_if_it_begins_with_a_program_that_no_task_has() {
-    let workload = |platform: &str| Workload {
-        kind: WorkloadKind::Http,
-        platform: platform.to_owned(),
-        needs: Vec::new(),
-    };
-    let (compiled, interpreted) = (workload("wasip2"), workload("wasip3+apps,interpreters"));
+    let compiled = Workload::new(WorkloadKind::Http, "wasip2");
+    let interpreted = Workload { content: crate::ImageContent::Interpreted, ..compiled.clone() };
     for (test, expected) in [
         (&["CMD-SHELL", " pgrep app && curl -f localhost"][..], [false, false]),
         (&["CMD-SHELL", "/bin/ps|grep app"], [false, false]),

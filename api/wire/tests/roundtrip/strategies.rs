@@ -122,8 +122,9 @@ prop_compose! {
         delay in duration(),
         max_attempts: u64,
         window in duration(),
+        has_fixed_delay: bool,
     ) -> RestartPolicy {
-        RestartPolicy { condition, delay, max_attempts, window }
+        RestartPolicy { condition, delay, max_attempts, window, has_fixed_delay }
     }
 }
 
@@ -175,8 +176,9 @@ prop_compose! {
         target: u16,
         published: u16,
         mode in select(vec![PublishMode::Ingress, PublishMode::Host]),
+        host_ip: Option<IpAddr>,
     ) -> PortConfig {
-        PortConfig { name, protocol, target, published, mode }
+        PortConfig { name, protocol, target, published, mode, host_ip }
     }
 }
 
@@ -236,6 +238,18 @@ prop_compose! {
 }
 
 prop_compose! {
+    fn workload()(
+        (kind, wasi, capabilities) in (workload_kind(), text(), texts()),
+        content in select(vec![
+            ImageContent::Compiled, ImageContent::Interpreted, ImageContent::Site,
+        ]),
+        needs in vec(need(), 0..2),
+    ) -> Workload {
+        Workload { kind, wasi, capabilities: capabilities.into_iter().collect(), content, needs }
+    }
+}
+
+prop_compose! {
     pub(crate) fn service()(
         id in id(),
         meta in meta(),
@@ -246,12 +260,11 @@ prop_compose! {
         update_status in option::of(update_status()),
         history in vec(revision(), 0..2),
         (job, demand) in (option::of((any::<u64>(), time())), option::of((any::<u64>(), time()))),
-        workload in option::of((workload_kind(), text(), vec(need(), 0..2))),
+        workload in option::of(workload()),
     ) -> Service {
         let (spec, previous) = (Arc::new(spec), previous.map(Arc::new));
         let spec_version = SpecVersion(spec_version);
         let job = job.map(|(iteration, last_execution)| JobStatus { iteration, last_execution });
-        let workload = workload.map(|(kind, platform, needs)| Workload { kind, platform, needs });
         let demand = demand.map(|(tasks, at)| Demand { tasks, at });
         Service {
             id, meta, spec, spec_version, previous, history, job, workload, endpoint, update_status,
@@ -304,9 +317,10 @@ prop_compose! {
         started_at in time(),
         completed_at in option::of(time()),
         message in text(),
+        failed_migration in option::of(text()),
         slots: u64,
     ) -> UpdateStatus {
-        UpdateStatus { state, started_at, completed_at, message, slots }
+        UpdateStatus { state, started_at, completed_at, message, failed_migration, slots }
     }
 }
 
@@ -331,14 +345,15 @@ prop_compose! {
             Origin::Fill, Origin::Update, Origin::Restart, Origin::Move,
         ]),
         (job_iteration, kill) in (any::<u64>(), option::of(duration())),
-        generic in generics(),
+        (generic, labels) in (generics(), option::of((labels(), any::<bool>()))),
     ) -> Task {
+        let node_labels = labels.map(|(values, is_whole)| FrozenLabels { values, is_whole }.into());
         let spec_version = SpecVersion(spec_version);
         let addresses =
             addresses.into_iter().map(|(network, addr)| TaskAddress { network, addr }).collect();
         Task {
             id, meta, service, slot, node, spec_version, ports, addresses, desired, status,
-            start_after, origin, job_iteration, generic, kill,
+            start_after, origin, job_iteration, generic, node_labels, kill,
         }
     }
 }
@@ -351,9 +366,15 @@ prop_compose! {
         exit in option::of(any::<i32>().prop_map(|code| ExitInfo { code })),
         (restarts, failures, has_served) in any::<(u64, u64, bool)>(),
         started_at in option::of(time()),
+        cause in option::of(select(vec![TaskCause::Quota, TaskCause::Unhealthy])),
+        (hint, closed_ports) in (option::of(text()), vec(any::<u16>(), 0..3)),
+        verdict in option::of(select(Verdict::ALL.to_vec())),
     ) -> TaskStatus {
         let message = message.into();
-        TaskStatus { state, at, message, err, exit, restarts, failures, has_served, started_at }
+        TaskStatus {
+            state, at, message, err, cause, hint, closed_ports, verdict, exit, restarts, failures,
+            has_served, started_at,
+        }
     }
 }
 

@@ -24,9 +24,9 @@ fn task(failures: u64, state: TaskState) -> Task {
     task
 }
 
-fn unplaced(err: &str) -> Task {
+fn unplaced(cause: Option<TaskCause>) -> Task {
     let mut task = Task { node: None, ..task(0, TaskState::Pending) };
-    task.status.err = err.to_owned();
+    (task.status.err, task.status.cause) = ("no suitable node".to_owned(), cause);
     task
 }
 
@@ -59,7 +59,7 @@ fn lasting_obstacles_end_the_wait_within_a_minute() {
     let given_up = Task { desired: TaskState::Shutdown, ..task(0, TaskState::Failed) };
     for (task, expected) in [
         (given_up, (1, Obstacle::NotRestarted)),
-        (unplaced("no suitable node"), (15, Obstacle::NoNode)),
+        (unplaced(None), (15, Obstacle::NoNode)),
         (task(1, TaskState::Rejected), (15, Obstacle::Rejected)),
     ] {
         assert_eq!(verdict(ONE, ALONE, |_| vec![task.clone()]), Some(expected));
@@ -72,7 +72,7 @@ fn lasting_obstacles_end_the_wait_within_a_minute() {
 
 #[test]
 fn a_task_may_wait_for_its_volume_while_that_moves() {
-    let waiting = |_| vec![unplaced("waiting for volume data, which is moving from n1 to n2")];
+    let waiting = |_| vec![unplaced(Some(TaskCause::Volume))];
     assert_eq!(verdict(ONE, Surroundings { is_moving: true, ..ALONE }, waiting), None);
     assert_eq!(verdict(ONE, ALONE, waiting), Some((15, Obstacle::NoNode)));
 }
@@ -89,7 +89,7 @@ fn a_crash_loop_ends_the_wait_unless_another_service_is_starting() {
 #[test]
 fn the_tasks_of_a_job_may_queue_for_resources() {
     let job = Mode::ReplicatedJob { max_concurrent: 2, total_completions: 2 };
-    let queued = unplaced("no suitable node (insufficient resources on 1 node)");
+    let queued = unplaced(Some(TaskCause::Occupied));
     let running = Task { slot: Slot::Number(0), ..task(0, TaskState::Running) };
     assert_eq!(verdict(job, ALONE, |_| vec![running.clone(), queued.clone()]), None);
     assert_eq!(verdict(job, ALONE, |_| vec![queued.clone()]), Some((15, Obstacle::NoNode)));

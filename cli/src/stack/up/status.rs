@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use skep_api::{Mode, Notice, RoutePorts, Service, Task, TaskState, UpdateState};
+use skep_api::{Mode, RoutePorts, Service, Task, TaskState, UpdateState, TaskCause};
 use skep_wire::pb;
 
 /// How long a state must last to be reported, so that a program that fails as it starts is not
@@ -108,11 +108,11 @@ impl Observed {
     /// The node's report that a published port is not open, or that the task listens on another.
     pub(super) fn port_problem(&self) -> Option<&str> {
         let ports = &self.service.endpoint.ports;
-        let mut problems = self.running().map(|task| task.status.err.as_str());
-        problems.find(|problem| {
-            Notice::of_ports(problem).any(|notice| notice == Notice::WrongTarget)
-                || ports.iter().any(|port| names_port(problem, port.published))
-        })
+        let found = self.running().map(|task| &task.status).find(|status| {
+            status.cause == Some(TaskCause::WrongTarget)
+                || ports.iter().any(|port| status.closed_ports.contains(&port.published))
+        });
+        found.map(|status| status.err.as_str())
     }
 
     fn running(&self) -> impl Iterator<Item = &Task> {
@@ -162,7 +162,7 @@ impl Observed {
         let ports = self.service.endpoint.ports.iter();
         let served = ports.filter(|port| self.running().any(|task| task.ports.contains(port)));
         let published = served.filter(|port| port.published != 0).map(|port| {
-            let at = SocketAddr::new(port.host_ip().unwrap_or(listeners.ingress), port.published);
+            let at = SocketAddr::new(port.host_ip.unwrap_or(listeners.ingress), port.published);
             format!("is published on {at} ({})", port.protocol.name())
         });
         published.collect()
@@ -172,11 +172,11 @@ impl Observed {
         let Some(task) = self.running().next() else { return Vec::new() };
         let RoutePorts { http, https } = listeners.routes;
         let mut states = Vec::new();
-        for pb::RouteStatus { host, path, certificate, errors, .. } in &self.routes {
+        for pb::RouteStatus { host, path, certificate, errors, closed_ports, .. } in &self.routes {
             let https = if certificate.is_empty() { 0 } else { https };
             for (scheme, port) in [("http", http), ("https", https)] {
-                let mut problems = errors.iter().chain([&task.status.err]);
-                if port != 0 && !problems.any(|problem| names_port(problem, port)) {
+                let is_closed = closed_ports.contains(&port.into()) || task.status.closed_ports.contains(&port);
+                if port != 0 && !is_closed {
                     states.push(format!("has the route {scheme}://{host}:{port}{path}"));
                 }
             }
@@ -187,16 +187,15 @@ impl Observed {
     }
 }
 
-/// Whether `problem` says that a node cannot open `port`.
-fn names_port(problem: &str, port: u16) -> bool {
-    Notice::of_ports(problem).any(|notice| notice == Notice::PortClosed(port))
-}
-
 #[cfg(test)]
 mod tests {
     use skep_api::{Id, PortConfig, ServiceSpec, Slot};
 
     use super::*;
+
+    const TAKEN: &str = "port 8080 is in use";
+    const ROUTE_TAKEN: &str = "port 80 is in use";
+    const WRONG: &str = "the published port leads to port 81, but the task listens on port 3000";
 
     fn web(state: TaskState, problem: &str) -> Observed {
         let spec = ServiceSpec { mode: Mode::Replicated { replicas: 1 }, ..Default::default() };
@@ -207,6 +206,12 @@ mod tests {
         task.ports.clone_from(&service.endpoint.ports);
         task.status.state = state;
         task.status.err = problem.to_owned();
+        match problem {
+            TAKEN => task.status.closed_ports.push(8080),
+            ROUTE_TAKEN => task.status.closed_ports.push(80),
+            WRONG => task.status.cause = Some(TaskCause::WrongTarget),
+            _ => {}
+        }
         let route = pb::RouteStatus { host: "a.localhost".to_owned(), ..Default::default() };
         Observed {
             name: "web".to_owned(),
@@ -233,15 +238,14 @@ mod tests {
         assert!(texts(TaskState::Starting, "").is_empty());
         assert_eq!(texts(TaskState::Rejected, "no image"), ["web.1 failed: no image"]);
         assert_eq!(
-            texts(TaskState::Running, "port 8080 is in use"),
+            texts(TaskState::Running, TAKEN),
             ["web.1 is running with a problem: port 8080 is in use", route]
         );
         assert_eq!(
-            texts(TaskState::Running, "port 80 is in use"),
+            texts(TaskState::Running, ROUTE_TAKEN),
             ["web.1 is running with a problem: port 80 is in use", published]
         );
-        let wrong = "the published port leads to port 81, but the task listens only on port 3000";
-        assert!(!texts(TaskState::Running, wrong).iter().any(|text| text == published));
+        assert!(!texts(TaskState::Running, WRONG).iter().any(|text| text == published));
     }
 
     #[test]

@@ -203,7 +203,7 @@ impl Root {
 }
 
 pub(crate) fn encode_successor(to: StoreRecord) -> pb::StoreSuccessor {
-    pb::StoreSuccessor { id: to.id.to_string(), node: to.home().encode().to_string() }
+    pb::StoreSuccessor { id: to.id.to_string(), node: to.home.to_string() }
 }
 
 pub(super) fn new_id() -> io::Result<Id<StoreRecord>> {

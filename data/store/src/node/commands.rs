@@ -63,7 +63,7 @@ impl NodeStores {
         streams: &mut JobStreams<'_>,
     ) -> StoreResult<()> {
         let id = store.id;
-        let (home, route) = match store.home() {
+        let (home, route) = match store.home {
             StoreHome::Group => {
                 (&self.replicas.home, Route::Group(&self.replicas, ServedSession::default()))
             }

@@ -106,7 +106,7 @@ impl Job {
     fn send(home: StoreHome, job: pb::SendStore) -> StoreResult<Self> {
         let successor = job
             .successor
-            .map(|to| record(&to.id, StoreHome::decode(to.node.parse().map_err(failed)?)));
+            .map(|to| record(&to.id, to.node.parse().map_err(failed)?));
         Ok(Self::Send { store: record(&job.id, home)?, successor: successor.transpose()? })
     }
 
@@ -117,7 +117,7 @@ impl Job {
 }
 
 fn record(id: &str, home: StoreHome) -> StoreResult<StoreRecord> {
-    Ok(StoreRecord::new(id.parse().map_err(failed)?, home))
+    Ok(StoreRecord { id: id.parse().map_err(failed)?, home })
 }
 
 #[cfg(test)]
@@ -141,7 +141,7 @@ mod tests {
             assert_eq!(Job::from_offer(&offer), Ok(job));
         }
         let [local, replicated] =
-            [StoreHome::Node(node), StoreHome::Group].map(|home| StoreRecord::new(id, home));
+            [StoreHome::Node(node), StoreHome::Group].map(|home| StoreRecord { id, home });
         let to = |to| pb::SendStore { id: id.to_string(), successor: Some(encode_successor(to)) };
         let moves = |store, to| Ok(Job::Send { store, successor: Some(to) });
         let group = |job| Some(NodeJob::Group(pb::GroupJob { job }));

@@ -91,7 +91,7 @@ impl NodeStores {
             Job::Send { store, successor } => {
                 Box::pin(self.send_store(store, successor, streams)).await
             }
-            Job::Receive { store, tenant, bytes_max } => match store.home() {
+            Job::Receive { store, tenant, bytes_max } => match store.home {
                 StoreHome::Group => {
                     Box::pin(replicas.receive_store(store.id, tenant, bytes_max, streams)).await
                 }
@@ -130,7 +130,7 @@ impl NodeStores {
         streams: &mut JobStreams<'_>,
     ) -> StoreResult<()> {
         let id = store.id;
-        if store.home() == StoreHome::Group {
+        if store.home == StoreHome::Group {
             return Box::pin(self.replicas.send_store(id, successor, streams)).await;
         }
         self.home.await_listing(id).await;

@@ -216,7 +216,7 @@ impl Handle {
     }
 
     async fn connect(&self, record: StoreRecord) -> StoreResult<Route> {
-        let stream = match (record.home(), &self.client.node.mesh) {
+        let stream = match (record.home, &self.client.node.mesh) {
             (StoreHome::Group, _) => return Ok(Route::Group(GroupSession::default())),
             (StoreHome::Node(node), _) if node == self.client.node.node => {
                 return Ok(Route::Local(Session::with_inline_reads()));

@@ -94,7 +94,7 @@ async fn a_directory_learns_its_name_and_a_fence_outlasts_a_restart() {
     changed.changed().await.unwrap();
     assert_eq!(increment(&home, STORE).await, Ok(1));
 
-    let successor = StoreRecord { id: Id::from_u128(3), home: Id::from_u128(4) };
+    let successor = StoreRecord { id: Id::from_u128(3), home: skep_api::StoreHome::Node(Id::from_u128(4)) };
     let sending = catalog.begin_sending(STORE).unwrap();
     sending.fence(successor).await.unwrap();
     assert_eq!(catalog.report().await.unwrap().unwrap().stores[0].fence, None);

@@ -65,5 +65,6 @@ fn port(port: &Port) -> Result<PortConfig, ComposeError> {
         target: number("target", port.target)?,
         published: number("published", port.published)?,
         mode,
+host_ip: None,
     })
 }

@@ -4,7 +4,6 @@ use skep_api::{TriggerKind, TriggerSummary, capability};
 
 use super::ingest::Offer;
 use super::{ImageStore, Inner};
-use crate::component::{PREVIEW1, PREVIEW1_START};
 use crate::index::Key;
 use crate::name::ImageName;
 
@@ -16,8 +15,8 @@ const CLAIMED_MAX: usize = 64;
 pub struct Requirements {
     /// The imports of all its components.
     pub imports: Vec<String>,
-    /// Whether it needs the capability `apps`: for its layout, its files or a library module.
-    pub needs_new_node: bool,
+    /// Whether it is more than one component, and so may have files.
+    pub may_have_files: bool,
     /// The [capabilities](skep_api::capability) that it needs besides its imports.
     pub needs: Vec<String>,
     /// The event triggers of its app.
@@ -26,13 +25,11 @@ pub struct Requirements {
 
 impl Requirements {
     fn of(imports: &[String], exports: &[String]) -> Self {
-        let is_library = exports != [PREVIEW1_START] && imports.iter().any(|name| name == PREVIEW1);
         let mut needs = Vec::new();
         if TriggerKind::is_library(exports) {
             needs.push(capability::INVOKE.to_owned());
         }
-        let needs_new_node = is_library || !needs.is_empty();
-        Self { imports: imports.to_vec(), needs_new_node, needs, ..Self::default() }
+        Self { imports: imports.to_vec(), needs, ..Self::default() }
     }
 }
 
@@ -43,7 +40,7 @@ impl ImageStore {
         if let Ok(digest) = self.inner.find(&index, name) {
             let image = index.images.get(&Key(digest))?;
             let mut requirements = Requirements::of(&image.imports, &image.exports);
-            requirements.needs_new_node |= !image.layers.is_empty();
+            requirements.may_have_files = !image.layers.is_empty();
             requirements.needs.extend(image.needs.iter().cloned());
             requirements.triggers = image.triggers.clone();
             return Some(requirements);
@@ -59,7 +56,7 @@ impl Inner {
         let mut requirements = Requirements::of(&offer.claims.imports, &offer.claims.exports);
         requirements.imports.truncate(crate::component::ITEMS_MAX);
         requirements.imports.shrink_to_fit();
-        requirements.needs_new_node |= !offer.layout.is_basic;
+        requirements.may_have_files = !offer.layout.is_basic;
         requirements.needs.extend(offer.needs());
         if let Some(spin) = &offer.spin {
             requirements.triggers = spin.app.trigger_summary();

@@ -21,7 +21,7 @@ async fn fetched(repository: &Repository) -> (TestStore, Arc<RunnableImage>) {
     let name = repository.serve().await;
     let resolved = first.store.resolve(&name, &Auth::FromConfig).await.expect("resolved");
     assert!(resolved.workload.is_some());
-    assert!(first.store.requirements(&resolved.pinned).expect("known").needs_new_node);
+    assert!(first.store.requirements(&resolved.pinned).expect("known").may_have_files);
     let saved: Vec<_> =
         first.store.save(vec![name]).expect("here").try_collect().await.expect("saved");
     second.store.load_archive(saved.concat().as_slice()).await.expect("loaded");

@@ -26,7 +26,7 @@ async fn a_loaded_component_is_listed_inspected_resolved_and_found_for_running()
     let resolved = test.store.resolve("web:1.0", &Auth::FromConfig).await.expect("resolve");
     assert_eq!(resolved.pinned, format!("web:1.0@{}", info.digest));
     let workload =
-        Workload { kind: WorkloadKind::Command, platform: "wasip2".to_owned(), needs: vec![] };
+        Workload::new(WorkloadKind::Command, "wasip2");
     assert_eq!(resolved.workload.as_ref(), Some(&workload));
     assert_eq!(test.store.workload(&resolved.pinned), Some(workload));
     assert_eq!(test.store.workload("nosuch:1"), None);

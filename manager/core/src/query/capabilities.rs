@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{App, AppComponent, Device, Service, ServiceSpec};
+use skep_api::{App, AppComponent, Device, Service, ServiceSpec, ImageContent};
 
 use crate::query::constraint::all_hold;
 use crate::query::devices;
@@ -33,7 +33,8 @@ pub fn note_interfaces(view: &View, changes: &mut [Change], imports: impl Fn(&st
                 // An update that replaces no task must not disqualify a node that has one.
                 let old = view.service(service.id).filter(|old| old.spec.task == service.spec.task);
                 needed.retain(|name| old.is_none_or(|old| !runs_without(view, old, name)));
-                workload.require_interfaces(&needed);
+                workload.capabilities = needed.into_iter().map(str::to_owned).collect();
+workload.content = ImageContent::of(&imports);
             }
         }
     }
@@ -47,7 +48,7 @@ fn runs_without(view: &View, service: &Service, name: &str) -> bool {
             && view.spec_of(task).is_some_and(|spec| spec.task == service.spec.task)
     });
     let mut nodes = current.filter_map(|task| view.node(task.node?));
-    name.contains('/') && nodes.any(|node| node.description.capabilities().all(|it| it != name))
+    name.contains('/') && nodes.any(|node| !node.description.has(name))
 }
 
 /// The warning for a service whose constraints exclude every node that has one of its imports.
@@ -82,7 +83,7 @@ pub fn usable_imports(app: Option<&App>, mut imports: Vec<String>) -> Vec<String
 
 /// Whether a workload needs the interface for publishing MQTT messages.
 pub(crate) fn can_publish(workload: &skep_api::Workload) -> bool {
-    workload.capabilities().into_iter().any(|name| spin_interface(name) == Some("mqtt"))
+    workload.capabilities.iter().any(|name| spin_interface(name) == Some("mqtt"))
 }
 
 /// The name of one of Spin's interfaces, without its package and version.
@@ -113,8 +114,7 @@ fn split_by_availability<'a>(
     let mut eligible: Option<BTreeSet<&str>> = None;
     let ports = Device::of(spec);
     for node in view.nodes() {
-        let provided = node.description.capabilities().filter_map(|name| names.get(name).copied());
-        let provided: Vec<&'a str> = provided.collect();
+        let provided = Vec::from_iter(names.iter().copied().filter(|it| node.description.has(it)));
         if all_hold(spec, node) && devices::missing(node, &ports).is_none() {
             eligible.get_or_insert_default().extend(provided.iter().copied());
         }
@@ -161,7 +161,7 @@ mod tests {
     fn deploy(swarm: &mut Cluster, kind: WorkloadKind, platform: &str, imports: &[&str]) {
         let view = swarm.view();
         let mut web = view.service_named("web").expect("web").clone();
-        web.workload = Some(Workload { kind, platform: platform.to_owned(), needs: Vec::new() });
+        web.workload = Some(Workload::new(kind, platform));
         let mut changes = vec![Change::Update(Object::Service(web))];
         note_interfaces(&view, &mut changes, |_| {
             imports.iter().map(|&name| name.to_owned()).collect()
@@ -183,9 +183,9 @@ mod tests {
         for (kind, platform, imports, expected) in [
             (Http, "wasip2", &[][..], "first later second"),
             (Command, "wasip2", &[], "first second"),
-            (Http, "wasip2+apps", &[KEY_VALUE], "later second"),
-            (Http, "wasip2+apps", &[UNKNOWN], "first later second"),
-            (Http, "wasip2+apps", &[KEY_VALUE, LATER, UNKNOWN], "later"),
+            (Http, "wasip2", &[KEY_VALUE], "later second"),
+            (Http, "wasip2", &[UNKNOWN], "first later second"),
+            (Http, "wasip2", &[KEY_VALUE, LATER, UNKNOWN], "later"),
             (Http, "wasip3", &[], ""),
         ] {
             let mut swarm = swarm("replicas=6");
@@ -206,7 +206,7 @@ mod tests {
             let mut later = swarm.view().find_node("later").unwrap().clone();
             later.description.advertise(&["wasip2"], &["http", "later"], &[KEY_VALUE, LATER]);
             swarm.apply(vec![Change::Update(Object::Node(later))]);
-            deploy(&mut swarm, WorkloadKind::Http, "wasip2+apps", &[import, UNKNOWN]);
+            deploy(&mut swarm, WorkloadKind::Http, "wasip2", &[import, UNKNOWN]);
             assert_eq!(hosts(&swarm), expected, "{constraint} {import}");
             let view = swarm.view();
             let spec = &view.service_named("web").unwrap().spec;
@@ -220,20 +220,20 @@ mod tests {
         let mut swarm = swarm("");
         let mut device = swarm.view().find_node("second").unwrap().clone();
         device.description.advertise(&["wasip2"], &["http"], &[KEY_VALUE]);
-        device.description.offer_serial_ports(&[vec!["/a"]]);
+        device.description.devices = vec![vec!["/a".to_owned()]];
         swarm.apply(vec![Change::Update(Object::Node(device))]);
         swarm.run("update web label=skep.devices:/a");
-        deploy(&mut swarm, WorkloadKind::Http, "wasip2+apps", &[LATER]);
+        deploy(&mut swarm, WorkloadKind::Http, "wasip2", &[LATER]);
         assert_eq!(hosts(&swarm), "second");
     }
 
     #[test]
     fn an_update_that_replaces_no_task_keeps_its_nodes_eligible() {
         let mut swarm = swarm("replicas=6");
-        deploy(&mut swarm, WorkloadKind::Http, "wasip2+apps", &[KEY_VALUE]);
-        deploy(&mut swarm, WorkloadKind::Http, "wasip2+apps", &[KEY_VALUE, LATER]);
+        deploy(&mut swarm, WorkloadKind::Http, "wasip2", &[KEY_VALUE]);
+        deploy(&mut swarm, WorkloadKind::Http, "wasip2", &[KEY_VALUE, LATER]);
         let workload = swarm.view().service_named("web").unwrap().workload.clone().unwrap();
-        assert_eq!([KEY_VALUE, LATER].map(|name| workload.platform.contains(name)), [true, false]);
+        assert_eq!([KEY_VALUE, LATER].map(|name| workload.capabilities.contains(name)), [true, false]);
     }
 
     #[test]
@@ -274,7 +274,7 @@ mod tests {
     fn a_pending_task_names_the_missing_capabilities() {
         let mut swarm = swarm("label=skep.routes:a.test");
         swarm.run("node later drain");
-        deploy(&mut swarm, WorkloadKind::Http, "wasip2+apps", &[LATER]);
+        deploy(&mut swarm, WorkloadKind::Http, "wasip2", &[LATER]);
         let expected = format!(
             "no suitable node (unsupported platform on 2 nodes: missing {LATER}; \
              1 node not available for new tasks)"
@@ -292,11 +292,11 @@ mod tests {
     #[test]
     fn a_global_task_names_what_its_own_node_lacks() {
         let mut swarm = swarm("mode=global");
-        deploy(&mut swarm, WorkloadKind::Http, "wasip2+apps", &[KEY_VALUE]);
+        deploy(&mut swarm, WorkloadKind::Http, "wasip2", &[KEY_VALUE]);
         let view = swarm.view();
         let errors =
             view.tasks().map(|task| task.status.err.as_str()).filter(|err| !err.is_empty());
-        let expected = format!("unsupported platform on 1 node: missing  {KEY_VALUE}");
+        let expected = format!("unsupported platform on 1 node: missing {KEY_VALUE}");
         assert_eq!(Vec::from_iter(errors), [expected.as_str()]);
     }
 }

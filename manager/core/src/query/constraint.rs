@@ -112,7 +112,7 @@ impl<'a> Constraint<'a> {
                 None => false,
             },
             Subject::NodeLabel(name) => label(&node.spec.labels, name),
-            Subject::EngineLabel(name) => label(&node.description.engine_labels, name),
+            Subject::EngineLabel(name) => label(&node.description.engine_labels(), name),
             Subject::Unknown => false,
         }
     }
@@ -178,7 +178,7 @@ mod tests {
                 hostname: "Node-1".to_owned(),
                 os: "linux".to_owned(),
                 arch: "x86_64".to_owned(),
-                engine_labels: [("disk".to_owned(), "ssd".to_owned())].into(),
+                seal_key: "file".to_owned(),
                 ..NodeDescription::default()
             },
             status: NodeStatus { addr: "10.1.2.3".to_owned(), ..NodeStatus::default() },
@@ -200,7 +200,7 @@ mod tests {
             ("node.labels.Zone == east", true),
             ("node.labels.zone == east", false),
             ("node.labels.zone != east", true),
-            ("engine.labels.disk == ssd", true),
+            ("engine.labels.skep.seal_key == file", true),
             ("engine.labels.Zone == east", false),
             ("node.ip == 10.1.2.3", true),
             ("node.ip == 10.1.0.0/16", true),

@@ -45,7 +45,7 @@ pub(crate) fn has_failed(task: &Task) -> bool {
 /// response, a credential helper's output or a template.
 fn rejection(status: &TaskStatus) -> &str {
     let (error, _) = status.error_and_hint().unwrap_or_default();
-    match status.cause() {
+    match status.cause {
         Some(TaskCause::NoSuchImage) => error,
         _ => error.split(": ").next().unwrap_or_default(),
     }

@@ -119,7 +119,7 @@ pub(crate) fn values(
 ) -> Option<BTreeMap<String, String>> {
     let node = view.node(task.node?)?;
     let mut values = LabelReads::of_task(view, task, spec).freeze(node)?.values;
-    let frozen = task.frozen_labels().unwrap_or_default();
+    let frozen = task.node_labels.clone().unwrap_or_default();
     values.retain(|_, _| !frozen.is_whole);
     values.extend(frozen.values);
     Some(values)
@@ -127,7 +127,7 @@ pub(crate) fn values(
 
 /// Whether a new task on the same node would get other values than `task`, and could start with them.
 pub(crate) fn have_changed(view: &View, task: &Task) -> bool {
-    let Some(frozen) = task.frozen_labels() else { return false };
+    let Some(frozen) = &task.node_labels else { return false };
     let Some(node) = task.node.and_then(|node| view.node(node)) else { return false };
     let labels = &node.spec.labels;
     let differs = (frozen.is_whole && frozen.values.len() != labels.len())

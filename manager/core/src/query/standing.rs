@@ -70,7 +70,7 @@ fn needs_room(view: &View, task: &Task) -> bool {
     };
     task.is_wanted()
         && task.node.is_none()
-        && matches!(task.status.cause(), Some(TaskCause::Occupied | TaskCause::Quota))
+        && matches!(task.status.cause, Some(TaskCause::Occupied | TaskCause::Quota))
         && task.home().and_then(|node| view.node(node)).is_some_and(fits_alone)
 }
 

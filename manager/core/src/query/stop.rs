@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{Id, STACK_LABEL, Service, Task};
+use skep_api::{Id, STACK_LABEL, Service, Task, TaskCause, TaskError};
 
 use super::mounts::Mounts;
 use super::moves;
@@ -13,12 +13,13 @@ use super::volumes::slot_of;
 use crate::state::{StackRestore, StoreSurvey, View, Volume};
 
 /// Why `task` may not run now.
-pub(crate) fn reason(view: &View, task: &Task) -> Option<String> {
+pub(crate) fn reason(view: &View, task: &Task) -> Option<TaskError> {
     // Most swarms have none, and then need not find the service.
     let service = view.all::<StackRestore>().next().and_then(|_| view.service(task.service));
     let restored = service.filter(|service| is_restoring(view, service));
-    let restored = restored.map(|_| "its stack is being restored".to_owned());
-    restored.or_else(|| moves::reason(view, task)).or_else(|| contest(view, task))
+    let restored = restored.map(|_| TaskError::new("its stack is being restored", None));
+    let of_volume = || moves::reason(view, task).or_else(|| contest(view, task));
+restored.or_else(|| Some(TaskError::new(of_volume()?, TaskCause::Volume)))
 }
 
 /// Why a restored state cannot tell which copy of a volume `task` must use.

@@ -149,7 +149,7 @@ pub(crate) fn may_run(view: &View, task: &Task) -> bool {
 /// Whether managers stopped a task because its node no longer met its constraints.
 pub(crate) fn is_thrown_out(task: &Task) -> bool {
     task.status.state == TaskState::Rejected
-        && task.status.cause() == Some(skep_api::TaskCause::Evicted)
+        && task.status.cause == Some(skep_api::TaskCause::Evicted)
 }
 
 /// Whether a task speaks against its version.

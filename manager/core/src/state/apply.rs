@@ -152,7 +152,7 @@ impl Tables {
                 self.level = self.level.max(*level);
                 Ok(None)
             }
-            Change::TaskAssign { task, node, ports, addresses, generic, status } => Ok(self
+            Change::TaskAssign { task, node, ports, addresses, generic, node_labels, status } => Ok(self
                 .write_task(*task, TaskHappened::Assigned, |next, time| {
                     if next.node.is_some() {
                         return;
@@ -161,6 +161,7 @@ impl Tables {
                     next.ports.clone_from(ports);
                     next.addresses.clone_from(addresses);
                     next.generic.clone_from(generic);
+next.node_labels.clone_from(node_labels);
                     advance_status(&mut next.status, status, time);
                 })),
         }

@@ -4,10 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use skep_api::{
-    Access, Authority, Cluster, Config, Deed, Generic, Id, Image, Meta, Network, Node, PortConfig,
-    Secret, Service, Task, TaskAddress, TaskState, TaskStatus, Time,
-};
+use skep_api::{Access, Authority, Cluster, Config, Deed, Generic, Id, Image, Meta, Network, Node, PortConfig, Secret, Service, Task, TaskAddress, TaskState, TaskStatus, Time, FrozenLabels};
 
 /// The most changes per Raft entry, as in Swarm: an entry must be small enough to send and apply at
 /// once.
@@ -83,6 +80,8 @@ pub enum Change {
         addresses: Vec<TaskAddress>,
         /// The generic resources reserved for it.
         generic: BTreeMap<String, Generic>,
+        /// The node labels that its templates read.
+        node_labels: Option<Box<FrozenLabels>>,
         /// PENDING with the reason, or ASSIGNED.
         status: TaskStatus,
     },

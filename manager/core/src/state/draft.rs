@@ -156,9 +156,10 @@ impl Draft {
 
 fn write_part(made: &mut Task, change: &Change) {
     match change {
-        Change::TaskAssign { node, ports, addresses, generic, status, .. } => {
+        Change::TaskAssign { node, ports, addresses, generic, node_labels, status, .. } => {
             made.node = *node;
             made.generic.clone_from(generic);
+made.node_labels.clone_from(node_labels);
             made.ports.clone_from(ports);
             made.addresses.clone_from(addresses);
             made.status.clone_from(status);

@@ -86,10 +86,10 @@ impl Fields {
                 memory: node.description.memory,
                 tasks_max: node.description.tasks_max,
                 lowest_port: node.description.lowest_port,
-                lacks_compiler: node.description.has_compiler() == Some(false)
+                lacks_compiler: node.description.engine.has_compiler() == Some(false)
                     && !managers.iter().any(|it| {
-                        it.description.compiles_for(&node.description)
-                            || it.description.keeps_compiler_for(&node.description)
+                        it.description.engine.compiles_for(&node.description.engine)
+                            || it.description.engine.keeps_compiler_for(&node.description.engine)
                     }),
                 has_condition: !node.conditions().is_empty(),
                 node: Arc::clone(node),

@@ -140,6 +140,7 @@ fn a_tasks_parts_only_move_forward() {
     assert_eq!(seen(&store).3, TaskState::Shutdown);
 
     let assign = |node: u128| Change::TaskAssign {
+node_labels: None,
         task: id,
         node: Some(Id::from_u128(node)),
         ports: Vec::new(),

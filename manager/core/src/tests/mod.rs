@@ -10,7 +10,7 @@
 //! update web update.parallelism=2      ... its update config; `rollback.order=start-first`
 //! task web.1 running n1 ago=30         a task as if made long ago; `desired=shutdown`
 //! state web.1 failed "boom"            a report about the newest task of a slot (`web.1/a`: the oldest;
-//!                                      `web.n1`: a global service's)
+//!                                      `web.n1`: a global service's); a cause may follow, `no-image`
 //! history 2 | compat swarm             the swarm's settings
 //! rollback web                         the service as it was before its last update
 //! rollback web 3                       ... as it was three specs ago
@@ -219,8 +219,8 @@ impl Cluster {
         match *words {
             ["task", place, state, ref rest @ ..] => self.task(place, state, rest),
             ["state", task, state, ..] => {
-                let err = line.split('"').nth(1).unwrap_or_default().to_owned();
-                let status = TaskStatus { state: spec::state(state), err, ..TaskStatus::default() };
+                let status = TaskStatus { state: spec::state(state), ..TaskStatus::default() };
+                let status = status.with_error(spec::error(line));
                 let task = self.find(task).id;
                 self.apply(vec![Change::TaskStatus { task, status }]);
             }

@@ -4,12 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{
-    ConfigRef, ConfigSpec, EndpointMode, FileTarget, Generic, Id, LogDriver, Mode, Mount,
-    MountKind, NetworkAttachment, NetworkSpec, PortConfig, Preference, Protocol, PublishMode,
-    RestartCondition, SecretBytes, SecretRef, SecretSpec, ServiceSpec, TaskState, UpdateConfig,
-    UpdateFailureAction, UpdateOrder, standalone,
-};
+use skep_api::{ConfigRef, ConfigSpec, EndpointMode, FileTarget, Generic, Id, LogDriver, Mode, Mount, MountKind, NetworkAttachment, NetworkSpec, PortConfig, Preference, Protocol, PublishMode, RestartCondition, SecretBytes, SecretRef, SecretSpec, ServiceSpec, TaskState, UpdateConfig, UpdateFailureAction, UpdateOrder, standalone, TaskCause, TaskError};
 
 pub(crate) fn service_spec(name: &str, settings: &[&str]) -> ServiceSpec {
     let mut spec = ServiceSpec { name: name.to_owned(), ..ServiceSpec::default() };
@@ -194,4 +189,21 @@ pub(super) fn generic(all: &mut BTreeMap<String, Generic>, text: &str) {
         Ok(count) => drop(all.insert(kind.to_owned(), Generic::Count(count))),
         Err(_) => drop(all.insert(kind.to_owned(), Generic::Names(names()))),
     }
+}
+
+/// The error in `"TEXT[; hint: HINT]" [CAUSE]` at the end of a line, where a number is a closed port.
+pub(super) fn error(line: &str) -> TaskError {
+    let mut parts = line.split('"').skip(1);
+    let mut error = TaskError::new(parts.next().unwrap_or_default(), None);
+    error.hint = error.text.split_once("; hint: ").map(|(_, hint)| hint.to_owned());
+    match parts.next().unwrap_or_default().trim() {
+        "" => {}
+        "no-image" => error.cause = Some(TaskCause::NoSuchImage),
+        "own-memory" => error.cause = Some(TaskCause::OutOfMemory),
+        "tenant-memory" => error.cause = Some(TaskCause::TenantOutOfMemory),
+        "node-memory" => error.cause = Some(TaskCause::NodeOutOfMemory),
+        "wrong-target" => error.cause = Some(TaskCause::WrongTarget),
+        port => error.closed_ports.push(port.parse().expect(line)),
+    }
+    error
 }

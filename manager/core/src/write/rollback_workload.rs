@@ -3,10 +3,10 @@
 //! A service stores the [`Workload`] of its current image only. A manual rollback inspects the
 //! previous image again, but the reconcilers cannot.
 
-use skep_api::{Id, Need, Service, UpdateFailureAction, Workload, WorkloadKind};
+use skep_api::{Id, Service, UpdateFailureAction, Workload};
 
 use crate::query::depends_on;
-use crate::state::{Change, Object, RollbackWorkload, View};
+use crate::state::{Change, Object, RollbackWorkload, View, KeptWorkload};
 
 /// Adds a record for each update in `changes` that changes a workload and may roll back.
 pub fn note_rollback_workloads(view: &View, changes: &mut Vec<Change>) {
@@ -24,9 +24,7 @@ pub fn note_rollback_workloads(view: &View, changes: &mut Vec<Change>) {
         let workload = stored.workload.as_ref().filter(|_| may_roll_back && !is_recorded)?;
         let record = RollbackWorkload {
             image: image.clone(),
-            is_http: workload.kind.takes_requests(),
-            platform: workload.platform.clone(),
-            needs: workload.needs.iter().map(|need| need.interface().to_owned()).collect(),
+            workload: KeptWorkload(workload.clone()),
         };
         Some(view.put_record(&next.id.to_string(), &stored.meta.stack, &record))
     });
@@ -37,11 +35,7 @@ pub fn note_rollback_workloads(view: &View, changes: &mut Vec<Change>) {
 /// The recorded workload of the image that `service` has returned to, if there is one.
 pub(crate) fn restored(view: &View, service: &Service) -> Option<Workload> {
     let record = view.get::<RollbackWorkload>(&service.id.to_string())?;
-    (record.image == service.spec.task.component.image).then(|| Workload {
-        kind: if record.is_http { WorkloadKind::Http } else { WorkloadKind::Command },
-        platform: record.platform.clone(),
-        needs: Need::of(&record.needs),
-    })
+    (record.image == service.spec.task.component.image).then(|| record.workload.0.clone())
 }
 
 /// Removes the record of a service that is gone.
@@ -51,6 +45,8 @@ pub(crate) fn clean_up(view: &View, id: Id<Service>) -> Option<Change> {
 
 #[cfg(test)]
 mod tests {
+    use skep_api::{Need, WorkloadKind};
+
     use super::*;
     use crate::tests::{cluster, service_spec};
     use crate::{ServiceWrite, admit_update_service};
@@ -58,7 +54,7 @@ mod tests {
     #[test]
     fn an_automatic_rollback_restores_the_previous_images_workload() {
         let mut swarm = cluster("node n1\nsvc web\nrun");
-        let workload = |kind, needs| Some(Workload { kind, platform: String::new(), needs });
+        let workload = |kind, needs| Some(Workload { needs, ..Workload::new(kind, "") });
         let before = workload(WorkloadKind::Http, vec![Need::Sockets]);
         let web = Service {
             workload: before.clone(),
@@ -93,7 +89,7 @@ mod tests {
         swarm.run("svc web label=skep.depends_on:job:completed_successfully\nrun");
         swarm.run("update job image=job:2\nupdate web image=web:2\nrun");
         let web = |it: &View| it.service_named("web").unwrap().clone();
-        let http = Workload { kind: WorkloadKind::Http, platform: String::new(), needs: vec![] };
+        let http = Workload::new(WorkloadKind::Http, "");
         let held = Service { workload: Some(http.clone()), ..web(&swarm.view()) };
         swarm.apply(vec![Change::Update(Object::Service(held))]);
 

@@ -18,7 +18,7 @@ impl View {
         let settings = self.swarm_settings();
         let host = Some(&settings.web_ui.host).filter(|host| !host.is_empty())?;
         let ready = self.nodes().filter(|node| node.status.state == NodeState::Ready);
-        let ports = ready.map(|node| RoutePorts::of(&node.description).https);
+        let ports = ready.map(|node| node.description.route_ports.https);
         let lowest = ports.filter(|port| *port != 0).min();
         // A proxy's port is unknown, and is usually the default.
         let direct = lowest.filter(|_| settings.trusted_proxies.is_empty());
@@ -50,7 +50,7 @@ pub(crate) fn check_settings(view: &View, new: &SwarmSettings) -> Result<()> {
         return Err(refused(format!("{host} is in use by {user}"))
             .hint("the web UI shares its host with nothing else; choose another name"));
     }
-    let ports = view.nodes().flat_map(|node| RoutePorts::of(&node.description).enabled());
+    let ports = view.nodes().flat_map(|node| node.description.route_ports.enabled());
     for (port, flag) in ports {
         let mut services = view.publishers(Protocol::Tcp, port);
         if let Some(service) = services.find_map(|(_, id)| view.service(id)) {

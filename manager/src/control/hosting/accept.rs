@@ -213,7 +213,7 @@ fn urls(view: &View, services: &[&Service], invitation: &Invitation) -> Vec<Stri
 
 fn route_url(view: &View, route: &RouteSpec) -> String {
     let ready = view.nodes().filter(|node| node.status.state == NodeState::Ready);
-    let nodes = Vec::from_iter(ready.map(|node| RoutePorts::of(&node.description)));
+    let nodes = Vec::from_iter(ready.map(|node| node.description.route_ports));
     let lowest = |port: fn(&RoutePorts) -> u16| nodes.iter().map(port).filter(|it| *it != 0).min();
     let settings = view.swarm_settings();
     let (scheme, port, default) = match lowest(|ports| ports.https) {

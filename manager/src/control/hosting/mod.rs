@@ -7,7 +7,7 @@ mod loans;
 mod rates;
 mod starter;
 
-use skep_api::{CollectMap, Digest, Error, Provisioner, Result, excerpt};
+use skep_api::{CollectMap, Digest, Error, Result, excerpt};
 use skep_manager_core::admit_put_image;
 use skep_manager_core::hosting::{Deletion, TenantTemplate, admit_share_image};
 use skep_wire::{MESSAGE_BYTES_MAX, pb};
@@ -40,11 +40,6 @@ impl Control {
 }
 
 impl Inner {
-    /// The caller's rights, if it is a provisioner.
-    pub(super) fn provisioner(&self) -> Option<Provisioner> {
-        Provisioner::of(self.stack.as_deref()?)
-    }
-
     async fn put_template(&self, put: pb::PutTenantTemplateRequest) -> Result<pb::TenantTemplate> {
         let name = &put.name;
         let now = self.group.reader().clock.now();
@@ -117,11 +112,11 @@ impl pb::tenant_templates_server::TenantTemplates for Control {
         request: Request<pb::ListTenantTemplatesRequest>,
     ) -> RpcResult<pb::ListTenantTemplatesResponse> {
         let control = self.current_for_caller(request.extensions(), "ListTenantTemplates").await?;
-        let provisioner = control.0.provisioner();
+        let provisioner = control.0.provisioner.as_ref();
         let view = self.0.group.reader().view();
         let templates = view
             .all::<TenantTemplate>()
-            .filter(|(name, _)| provisioner.as_ref().is_none_or(|rights| rights.allows(name)))
+            .filter(|(name, _)| provisioner.is_none_or(|it| it.allows_template(name)))
             .map(|(name, template)| pb::TenantTemplate {
                 name: name.to_owned(),
                 settings: template.settings.clone(),

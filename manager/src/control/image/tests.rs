@@ -5,7 +5,7 @@ use skep_manager_core::{Entry, Store};
 use super::*;
 
 fn workload(kind: WorkloadKind) -> Workload {
-    Workload { kind, platform: "wasip2".to_owned(), needs: vec![] }
+    Workload::new(kind, "wasip2")
 }
 
 /// A registry that has `web:1`, refuses `redis`, and records lookups.

@@ -73,7 +73,7 @@ fn a_node(id: u128, name: &str, role: NodeRole, of_user: &str, of_engine: &str) 
         spec: NodeSpec { role, labels: labels(&[(of_user, "1")]), ..Default::default() },
         description: NodeDescription {
             hostname: name.to_owned(),
-            engine_labels: labels(&[(of_engine, "1")]),
+            seal_key: of_engine.to_owned(),
             ..Default::default()
         },
         status: NodeStatus::default(),
@@ -106,8 +106,8 @@ fn swarm() -> Store {
         Task::new(task_id("21"), &agents, Slot::Node(Id::from_u128(0xb))),
     ];
     let nodes = [
-        a_node(0xa, "one", NodeRole::Manager, "ssd", "gpu"),
-        a_node(0xb, "two", NodeRole::Worker, "gpu", "ssd"),
+        a_node(0xa, "one", NodeRole::Manager, "ssd", "file"),
+        a_node(0xb, "two", NodeRole::Worker, "gpu", "other"),
     ];
     let services = [web, agents].into_iter().chain(jobs).map(Object::Service);
     let objects = nodes.into_iter().map(Object::Node).chain(services);
@@ -175,13 +175,13 @@ fn behaviour_104_nodes_are_listed_by_id_name_role_and_either_kind_of_label() {
         (&[], &["three"], &[], &[], &[], &[]),
         (&[], &[], &["manager"], &[], &[], &["one"]),
         (&[], &[], &["manager", "worker"], &[], &[], &["one", "two"]),
-        (&[], &[], &[], &["gpu"], &[], &["one"]),
-        (&[], &[], &[], &["ssd=1"], &[], &["two"]),
+        (&[], &[], &[], &["skep.seal_key=file"], &[], &["one"]),
+        (&[], &[], &[], &["skep.seal_key"], &[], &["one", "two"]),
         (&[], &[], &[], &[], &["gpu"], &["two"]),
         (&[], &[], &[], &[], &["ssd=1"], &["one"]),
         (&[], &[], &[], &[], &["ssd=2"], &[]),
-        (&[], &[], &[], &["gpu"], &["ssd"], &["one"]),
-        (&[], &[], &[], &["gpu"], &["gpu"], &[]),
+        (&[], &[], &[], &["skep.seal_key=file"], &["ssd"], &["one"]),
+        (&[], &[], &[], &["skep.seal_key=file"], &["gpu"], &[]),
     ] {
         let wanted = pb::ListRequest {
             id_prefixes: list(ids),

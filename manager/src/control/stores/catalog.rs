@@ -85,7 +85,7 @@ impl StoreService {
         let view = self.control.view();
         let name = StoreName::resolve(&view, &request.name)?;
         let copy = name.find_copy(&view, &request.copy)?;
-        if name.node().is_some_and(|node| node != copy.node) {
+        if name.node().is_some_and(|node| copy.home != node) {
             return Err(Error::invalid(format!("store {} stays on its node", request.name))
                 .hint("import the copy's directory under the name of its node instead"));
         }
@@ -113,7 +113,7 @@ impl StoreService {
     async fn may_have_data(&self, record: StoreRecord) -> bool {
         let id = record.id.to_string();
         let is_whole = |files: &pb::StoreFiles| files.id == id && !files.incomplete;
-        self.probe(record.home()).await.is_none_or(|all| all.iter().any(is_whole))
+        self.probe(record.home).await.is_none_or(|all| all.iter().any(is_whole))
     }
 
     /// Deletes the unclaimed copy `ID` or `ID@NODE`.
@@ -123,7 +123,7 @@ impl StoreService {
         let write = self.control.0.write(|view, _| {
             let node = node.map(|node| view.find_node(node).map(|node| node.id)).transpose()?;
             let is_meant = |copy: &&StoreCopy| {
-                copy.id.to_string() == id && node.is_none_or(|node| node == copy.node)
+                copy.id.to_string() == id && node.is_none_or(|node| copy.home == node)
             };
             let found = Vec::from_iter(self.visible_copies(view).into_iter().filter(is_meant));
             match found[..] {

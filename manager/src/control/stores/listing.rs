@@ -28,8 +28,8 @@ impl StoreService {
         let view = self.control.view();
         let stores = Vec::from_iter(StoreName::all(&view));
         let copies = self.visible_copies(&view);
-        let homes = stores.iter().map(|(_, record)| record.home());
-        let homes = homes.chain(copies.iter().map(|copy| copy.home())).collect();
+        let homes = stores.iter().map(|(_, record)| record.home);
+        let homes = homes.chain(copies.iter().map(|copy| copy.home)).collect();
         let probed = self.probe_all(homes).await;
         let stores = stores.iter().map(|(name, record)| {
             details(&view, (name, *record), &probed, self.conversion_warning(name))
@@ -74,14 +74,14 @@ impl StoreService {
         let reply = self.jobs.call(node, Job::List(home)).await.ok()?;
         let listed = pb::StoreFilesList::decode(&reply[..]).ok()?.stores;
         let mut missing = self.jobs.missing.lock();
-        missing.retain(|name, record| record.home() != home && name.record(&before).is_some());
+        missing.retain(|name, record| record.home != home && name.record(&before).is_some());
         missing.extend(missing_stores(&before, home, &listed));
         Some(listed)
     }
 
     /// Lists the directories of `home` if its report suggests that files are lost, or are back.
     pub(super) fn check_reported(&self, home: StoreHome, reported: &[pb::StoreFiles]) {
-        let had_missing = self.jobs.missing.lock().values().any(|record| record.home() == home);
+        let had_missing = self.jobs.missing.lock().values().any(|record| record.home == home);
         if had_missing || !missing_stores(&self.control.view(), home, reported).is_empty() {
             let this = self.clone();
             tokio::spawn(skep_api::boxed(async move { this.probe(home).await }));
@@ -95,7 +95,7 @@ fn missing_stores(
     listed: &[pb::StoreFiles],
 ) -> Vec<(StoreName, StoreRecord)> {
     let complete = BTreeSet::from_iter(listed.iter().filter(|it| !it.incomplete).map(|it| &it.id));
-    let own = StoreName::all(view).filter(|(_, record)| record.home() == home);
+    let own = StoreName::all(view).filter(|(_, record)| record.home == home);
     own.filter(|(_, record)| !complete.contains(&record.id.to_string())).collect()
 }
 
@@ -105,7 +105,7 @@ fn can_list(view: &View, node: Id<Node>) -> bool {
 
 fn find(probed: &Probed, record: StoreRecord) -> Option<&pb::StoreFiles> {
     let id = record.id.to_string();
-    probed.get(&record.home())?.iter().find(|files| files.id == id)
+    probed.get(&record.home)?.iter().find(|files| files.id == id)
 }
 
 fn details(
@@ -121,7 +121,7 @@ fn details(
         Some(files) if files.incomplete => State::Missing,
         Some(files) if files.fence.is_some() => State::Moving,
         Some(_) => State::Available,
-        None if probed.contains_key(&record.home()) => State::Missing,
+        None if probed.contains_key(&record.home) => State::Missing,
         None => State::Unavailable,
     };
     if state == State::Missing {
@@ -159,7 +159,7 @@ fn copy_details(view: &View, copy: &StoreCopy, probed: &Probed) -> pb::StoreDeta
         name: name.as_ref().map_or_else(|| id.to_string(), |name| name.display(view)),
         id: id.to_string(),
         stack: name.as_ref().map_or("", StoreName::stack).to_owned(),
-        node: copy.node.to_string(),
+        node: copy.home.to_string(),
         node_name,
         warnings: Vec::from_iter(warning),
         ..Default::default()

@@ -101,7 +101,7 @@ impl StoreService {
         let from = name.find(&view)?;
         let plan = name.plan_at(&view, Source::Home(from), to, &mut self.control.0.ids.lock())?;
         match home(&view, plan.placement.to) {
-            _ if from.home() == to => Ok(info(&view, name, from)),
+            _ if from.home == to => Ok(info(&view, name, from)),
             (host, false) => Err(not_ready(&host)),
             (_, true) => self.place(plan, stream::empty().boxed()).await,
         }
@@ -131,7 +131,7 @@ impl StoreService {
         let named = async {
             loop {
                 let Some(record) = name.awaited_data(&self.control.view()) else { return };
-                let stores = decode(self.probe(record.home()).await.unwrap_or_default());
+                let stores = decode(self.probe(record.home).await.unwrap_or_default());
                 if stores.iter().any(|held| held.is_named_data_of(record)) {
                     return;
                 }
@@ -186,12 +186,12 @@ impl Run<'_> {
 
     async fn reserve(&mut self) -> Result<()> {
         let view = self.service.control.view();
-        let (name, home) = (&self.plan.name, self.plan.placement.to.home());
+        let (name, home) = (&self.plan.name, self.plan.placement.to.home);
         let Some(tenant) = view.tenant_of_stack(name.stack()) else { return Ok(()) };
         self._turn = Some(self.service.jobs.begin_import(&tenant.storage())?);
         let mut stores = Vec::from_iter(StoreName::all(&view));
         stores.retain(|(other, at)| {
-            at.home() == home && other != name && tenant.stacks.contains(other.stack())
+            at.home == home && other != name && tenant.stacks.contains(other.stack())
         });
         for (_, at) in stores {
             let measured = self.service.run(at, Job::Measure(at.id, Some(tenant.grant()))).await;
@@ -210,8 +210,8 @@ impl Run<'_> {
     }
 
     fn choose_builder(&mut self) -> Result<()> {
-        let node = job_node(&self.service.control.view(), self.built.home())?;
-        self.built = StoreRecord::new(self.built.id, StoreHome::Node(node));
+        let node = job_node(&self.service.control.view(), self.built.home)?;
+        self.built = StoreRecord { id: self.built.id, home: StoreHome::Node(node) };
         Ok(())
     }
 

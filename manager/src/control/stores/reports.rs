@@ -38,7 +38,7 @@ impl StoreService {
     ) -> Result<pb::StoreReportResponse> {
         self.check_reported(home, &report.stores);
         let stores = decode(report.stores);
-        let report = |stores| StoreReport::new(home.encode(), &report.disk_key, stores);
+        let report = |stores| StoreReport::new(home, &report.disk_key, stores);
         Box::pin(self.judge_report(home, stores, report)).await
     }
 
@@ -68,9 +68,9 @@ impl StoreService {
         report.check_limits(&view)?;
         self.record(|view| (report.admit_rejoin(view), ())).await?;
         let view = self.control.view();
-        let rivals = report.rivals(&view).into_iter().map(StoreHome::decode).collect();
+        let rivals = report.rivals(&view);
         let probed = self.probe_all(rivals).await.into_iter();
-        report.probed = probed.map(|(home, files)| (home.encode(), decode(files))).collect_map();
+        report.probed = probed.map(|(home, files)| (home, decode(files))).collect_map();
         let current = self.control.view();
         report.expire_probes(&view, &current);
         for held in report.adoptions(&current) {
@@ -100,7 +100,7 @@ impl StoreService {
     /// Deletes what the target of a cancelled move has received. If the target is away, that stays
     /// as an unclaimed copy.
     async fn discard_unused(self, successor: StoreRecord) {
-        let stores = decode(self.directories(successor.home()).await.unwrap_or_default());
+        let stores = decode(self.directories(successor.home).await.unwrap_or_default());
         let view = self.control.view();
         if stores.iter().any(|held| held.id == successor.id && held.is_unused(&view)) {
             self.delete(successor).await;

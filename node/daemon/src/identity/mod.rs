@@ -73,11 +73,11 @@ impl Credentials {
     pub(crate) fn describe(&self, node: &mut NodeDescription) -> bool {
         let until = self.validity.until;
         let is_near = |known: Time| until.since(known).max(known.since(until)).as_secs() < 60;
-        if node.issuer == self.issuer && node.certificate_expiry().is_some_and(is_near) {
+        if node.issuer == self.issuer && node.certificate_expiry.is_some_and(is_near) {
             return false;
         }
         node.issuer = self.issuer;
-        node.set_certificate_expiry(until);
+        node.certificate_expiry = Some(until);
         true
     }
 }

@@ -54,7 +54,7 @@ pub(super) fn reconcile(old: &ServiceSpec, new: &mut ServiceSpec, source: Source
         warnings.push(format!("service {}: {label} was {outcome}", old.name));
     }
     let sent = new.endpoint.ports.clone();
-    for port in new.endpoint.ports.iter_mut().filter(|port| port.host_ip().is_none()) {
+    for port in new.endpoint.ports.iter_mut().filter(|port| port.host_ip.is_none()) {
         let Some(addr) = earlier_address(&old.endpoint.ports, &sent, port) else { continue };
         let outcome = if source == Source::StackDeploy {
             port.set_host_ip(addr);
@@ -81,12 +81,12 @@ fn earlier_address(old: &[PortConfig], sent: &[PortConfig], port: &PortConfig) -
             && (a.published != 0 || a.target == b.target)
     };
     if let Some(same) = old.iter().find(|it| is_same(it, port)) {
-        return same.host_ip();
+        return same.host_ip;
     }
     let dropped = old.iter().filter(|it| !sent.iter().any(|new| is_same(it, new)));
     dropped
         .filter(|it| (it.protocol, it.target) == (port.protocol, port.target))
-        .find_map(PortConfig::host_ip)
+        .find_map(|port| port.host_ip)
 }
 
 #[cfg(test)]

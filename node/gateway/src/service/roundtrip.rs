@@ -129,6 +129,7 @@ fn restart() -> impl Strategy<Value = RestartPolicy> {
             delay,
             max_attempts,
             window,
+has_fixed_delay: false,
         },
     );
     prop_oneof![Just(RestartPolicy::default()), policy]
@@ -182,13 +183,15 @@ fn endpoint() -> impl Strategy<Value = EndpointSpec> {
         any::<u16>(),
         any::<u16>(),
         select(vec![PublishMode::Ingress, PublishMode::Host]),
+any::<Option<std::net::IpAddr>>(),
     );
-    let port = port.prop_map(|(name, protocol, target, published, mode)| PortConfig {
+    let port = port.prop_map(|(name, protocol, target, published, mode, host_ip)| PortConfig {
         name,
         protocol,
         target,
         published,
         mode,
+host_ip,
     });
     let modes = select(vec![EndpointMode::Vip, EndpointMode::DnsRoundRobin]);
     (modes, vec(port, 0..3)).prop_map(|(mode, ports)| EndpointSpec { mode, ports })

@@ -335,7 +335,9 @@ pub(crate) struct Port {
 impl From<&skep_api::PortConfig> for Port {
     fn from(port: &skep_api::PortConfig) -> Self {
         Self {
-            name: port.name.clone(),
+            // Docker's API has no field for the address, and the name survives a client that reads
+            // a spec and writes it back.
+            name: port.host_ip.map_or_else(|| port.name.clone(), |at| format!("{}@{at}", port.name)),
             protocol: port.protocol.name(),
             target_port: port.target,
             published_port: port.published,

@@ -72,7 +72,7 @@ fn a_plain_service_with_its_defaults_looks_like_dockers() {
 fn an_order_that_was_not_stated_is_shown_as_what_would_happen() {
     let mut service = web();
     service.workload =
-        Some(Workload { kind: WorkloadKind::Http, platform: "wasip2".to_owned(), needs: vec![] });
+        Some(Workload::new(WorkloadKind::Http, "wasip2"));
     service.previous = Some(service.spec.clone());
     let rollback = UpdateConfig { order: Some(UpdateOrder::StopFirst), ..Default::default() };
     std::sync::Arc::make_mut(&mut service.spec).rollback = Some(rollback);
@@ -124,6 +124,7 @@ fn an_update_shows_where_it_stands() {
             started_at: Time::from_secs(1_700_000_000),
             completed_at: None,
             message: "so".to_owned(),
+failed_migration: None,
             slots: 2,
         });
         let shown = Shown::new(&service, Defaults::AsStored, &Networks::new());
@@ -305,6 +306,7 @@ fn an_endpoint_and_an_update_look_like_dockers() {
         started_at: Time::from_secs(1_700_000_000),
         completed_at: Some(Time::from_secs(1_700_000_001)),
         message: "update completed".to_owned(),
+failed_migration: None,
         slots: 2,
     });
     let overlay = Network {

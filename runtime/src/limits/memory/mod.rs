@@ -79,10 +79,7 @@ impl From<Refusal> for Outcome {
         match refusal {
             Refusal::Task(limit) => Self::OutOfMemory { limit },
             Refusal::All(limit) => match Bytes(TENANT_QUOTA.load(Ordering::Relaxed)) {
-                quota if quota < limit => Self::Failed(format!(
-                    "out of memory: the tenant's memory quota of {} is exhausted",
-                    spaced(quota)
-                )),
+                quota if quota < limit => Self::OutOfTenantMemory { limit: quota },
                 _ => Self::OutOfGuestMemory { limit },
             },
             Refusal::Memories(total) => Self::Failed(format!(

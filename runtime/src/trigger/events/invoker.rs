@@ -248,7 +248,7 @@ async fn instantiate(target: &Target) -> Result<Instance, String> {
         match Instance::new(target).await {
             Ok(instance) => return Ok(instance),
             Err(
-                Outcome::OutOfMemory { .. } | Outcome::OutOfGuestMemory { .. } | Outcome::Failed(_),
+                Outcome::OutOfMemory { .. } | Outcome::OutOfGuestMemory { .. } | Outcome::OutOfTenantMemory { .. } | Outcome::Failed(_),
             ) if Instant::now() < deadline => {}
             Err(outcome) => return Err(outcome.to_string()),
         }

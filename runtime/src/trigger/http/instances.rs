@@ -311,7 +311,7 @@ fn has_room_to_load(size: u64, used: u64, free: u64) -> bool {
 fn is_shortage(created: &Result<Instance, Outcome>) -> bool {
     matches!(
         created,
-        Err(Outcome::OutOfMemory { .. } | Outcome::OutOfGuestMemory { .. } | Outcome::Failed(_))
+        Err(Outcome::OutOfMemory { .. } | Outcome::OutOfGuestMemory { .. } | Outcome::OutOfTenantMemory { .. } | Outcome::Failed(_))
     )
 }
 

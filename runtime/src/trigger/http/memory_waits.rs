@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use skep_api::Detail;
 use tokio::time::Instant;
 
 use crate::limits::outcome::spaced;
@@ -70,10 +69,10 @@ impl MemoryWaits {
                  set `--reserve-memory`, or raise the node's `--guest-memory`",
                 spaced(*limit)
             ),
-            Outcome::Failed(reason) => match Detail::of(reason) {
-                Some(Detail::OutOfMemory(cause)) => cause.to_owned(),
-                _ => reason.clone(),
-            },
+            Outcome::OutOfTenantMemory { limit } => {
+                format!("the tenant's memory quota of {} is exhausted", spaced(*limit))
+            }
+            Outcome::Failed(reason) => reason.clone(),
             other => other.to_string(),
         };
         state.reported = Some(now);
@@ -103,7 +102,7 @@ mod tests {
         for (cause, text) in [
             (Outcome::OutOfMemory { limit: Bytes::mib(256) }, "the task's limit of 256 MiB"),
             (Outcome::OutOfGuestMemory { limit: Bytes::mib(512) }, "512 MiB for all tasks"),
-            (Outcome::Failed("out of memory: the quota".into()), "for memory: the quota"),
+            (Outcome::OutOfTenantMemory { limit: Bytes::mib(8) }, "for memory: the tenant's"),
         ] {
             waits.set_cause(cause);
             assert!(waits.due_line(now).unwrap().contains(text), "{text}");

@@ -39,7 +39,7 @@ impl Sim {
     pub(super) async fn place(&self, mut plan: StorePlan, backup: Option<Content>) -> Result<()> {
         let to = plan.placement.to;
         let content = backup.unwrap_or_else(|| self.now(|world| world.new_content(&plan)));
-        let target = self.connect(to.home())?;
+        let target = self.connect(to.home)?;
         let builder = self.connect(StoreHome::Node(target.node))?;
         let mut sender = None;
         loop {
@@ -78,7 +78,7 @@ impl Sim {
         target: Link,
         to: StoreRecord,
     ) -> Result<Sender<'_>> {
-        let link = self.connect(from.home())?;
+        let link = self.connect(from.home)?;
         let sender = Sender { sim: self, link, successor: to.id };
         self.call(link, |home| home.begin_sending(from.id, to.id)).await??;
         let content = self.call(link, |home| home.fence(to)).await?;
@@ -93,7 +93,7 @@ impl Sim {
     async fn await_name(&self, name: &StoreName) -> Result<()> {
         for _ in 0..LOOKS_MAX {
             let Some(record) = name.awaited_data(&self.view()) else { return Ok(()) };
-            let stores = self.call(self.connect(record.home())?, |home| home.list()).await?;
+            let stores = self.call(self.connect(record.home)?, |home| home.list()).await?;
             if stores.iter().any(|held| held.is_named_data_of(record)) {
                 return Ok(());
             }
@@ -102,7 +102,7 @@ impl Sim {
     }
 
     async fn delete(&self, record: StoreRecord) -> Result<()> {
-        self.call(self.connect(record.home())?, |home| home.delete(record.id)).await?;
+        self.call(self.connect(record.home)?, |home| home.delete(record.id)).await?;
         self.write(|view, _| Ok(Vec::from_iter(StoreCopy::forget(view, record)))).await
     }
 
@@ -168,7 +168,7 @@ impl Sim {
             }
         };
         let outcome =
-            self.judge(StoreReport::new(home.encode(), disk_key.as_bytes(), stores)).await?;
+            self.judge(StoreReport::new(home, disk_key.as_bytes(), stores)).await?;
         if home == StoreHome::Group {
             self.write(|view, _| Ok(Vec::from_iter(replication::end_survey(view)))).await?;
         }
@@ -180,7 +180,7 @@ impl Sim {
             }
         });
         for successor in successors {
-            let stores = self.call(self.connect(successor.home())?, |home| home.list()).await?;
+            let stores = self.call(self.connect(successor.home)?, |home| home.list()).await?;
             if stores.iter().any(|held| held.id == successor.id && held.is_unused(&self.view())) {
                 self.delete(successor).await?;
             }
@@ -191,7 +191,7 @@ impl Sim {
     async fn judge(&self, mut report: StoreReport) -> Result<ReportOutcome> {
         let began = self.view();
         for rival in report.rivals(&began) {
-            let Ok(link) = self.connect(StoreHome::decode(rival)) else { continue };
+            let Ok(link) = self.connect(rival) else { continue };
             let stores = self.call(link, |home| home.list()).await;
             report.probed.extend(stores.map(|stores| (rival, stores)));
         }

@@ -74,7 +74,7 @@ impl World {
         for (store, name) in self.stores.clone().into_iter().enumerate() {
             let Some(record) = name.record(&view) else { continue };
             if name.record(before) != Some(record) {
-                self.note(format!("{name} is {} on {}", record.id, self.host(record.home())));
+                self.note(format!("{name} is {} on {}", record.id, self.host(record.home)));
             }
             let ledger = &mut self.ledger;
             if let Some(content) = ledger.imports.remove(&record.id) {

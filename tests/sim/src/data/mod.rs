@@ -202,7 +202,7 @@ impl World {
     }
 
     fn host(&self, home: StoreHome) -> String {
-        skep_manager_core::replication::host_name(&self.log.view(), home.encode())
+        skep_manager_core::replication::host_name(&self.log.view(), home)
     }
 }
 

@@ -80,12 +80,12 @@ impl World {
     /// Aims a fault at the next step of a placement. Returns the tick at which that step begins.
     pub(super) fn disturb(&mut self, plan: &StorePlan) -> u64 {
         let (step, to) = (plan.placement.step(), plan.placement.to);
-        self.note(format!("{} to {} on {}: {step:?}", plan.name, to.id, self.host(to.home())));
-        let homes = [to.home(), plan.placement.replaced().unwrap_or(to).home()];
+        self.note(format!("{} to {} on {}: {step:?}", plan.name, to.id, self.host(to.home)));
+        let homes = [to.home, plan.placement.replaced().unwrap_or(to).home];
         let home = self.chance.pick(&homes);
         if step == Step::Reserve {
             let members =
-                replication::holders(&self.log.view(), StoreRecord::new(to.id, StoreHome::Group));
+                replication::holders(&self.log.view(), StoreRecord { id: to.id, home: StoreHome::Group });
             self.lagging = self.chance.any(&members);
         }
         if step == Step::Commit && homes.contains(&StoreHome::Group) && self.fails(400) {
@@ -201,7 +201,7 @@ impl Sim {
                 self.plan(&name, Source::Upload(replaced), home)
             }
             (_, None) => self.now(|world| name.plan_first_use(&view, node, &mut world.ids)),
-            (_, Some(from)) if from.home().node().is_none_or(|home| home == node) => return Ok(()),
+            (_, Some(from)) if from.home.node().is_none_or(|home| home == node) => return Ok(()),
             (_, Some(from)) => self.plan(&name, Source::Home(from), StoreHome::Node(node)),
         };
         self.place(plan?, None).await

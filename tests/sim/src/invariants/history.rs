@@ -53,7 +53,7 @@ pub(super) fn at_rest(view: &View) -> Checked {
         };
         // A roll-out counts the last failure.
         let failure = i64::from(ended.iter().any(has_stages));
-        let is_rolled_back = |task: &&Task| task.status.verdict() == Some(Verdict::RolledBack);
+        let is_rolled_back = |task: &&Task| task.status.verdict == Some(Verdict::RolledBack);
         let owned = if ended.iter().any(is_rolled_back) { ROLLED_BACK } else { 0 };
         let most = limit.max(counted.unwrap_or_default()) + BESIDE + failure + owned;
         // A slot in transition is not trimmed.

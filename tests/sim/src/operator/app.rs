@@ -207,7 +207,7 @@ impl Release {
     pub(super) fn workload(spec: &ServiceSpec, policy: &Policy) -> Option<Workload> {
         let kind = if spec.name == MIGRATION { WorkloadKind::Command } else { policy.kind };
         let is_resolved = spec.task.component.image.contains('@');
-        is_resolved.then(|| Workload { kind, platform: "wasip2".to_owned(), needs: Vec::new() })
+        is_resolved.then(|| Workload::new(kind, "wasip2"))
     }
 
     /// The login of the image's registry.

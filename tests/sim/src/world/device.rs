@@ -156,7 +156,7 @@ fn run_site(
         Ok(world) => world,
         Err(violation) => return Report { violation: Some(violation), trace: Trace::new(START) },
     };
-    world.agents.values_mut().for_each(|it| it.description.offer_serial_ports(&[vec![PORT]]));
+    world.agents.values_mut().for_each(|it| it.description.devices = vec![vec![PORT.to_owned()]]);
     let device = world.chance.pick(&Vec::from_iter(world.agents.keys().copied()));
     world.trace.keep_all();
     world.note(format!("{plan:?} on {}", Worker::name(device)));

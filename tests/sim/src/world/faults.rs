@@ -112,7 +112,7 @@ impl World {
         let condition = self.chance.toss().then(|| self.chance.pick(NodeCondition::ALL));
         self.note(format!("{} has condition {condition:?}", Worker::name(node)));
         if let Some(agent) = self.agents.get_mut(&node) {
-            agent.description.set_conditions(condition.as_slice());
+            agent.description.conditions = condition.into_iter().collect();
             let mut said = Vec::new();
             let chance = &mut self.chance;
             agent.reopen(&mut Turn { now: self.now, luck: self.luck, chance, said: &mut said });

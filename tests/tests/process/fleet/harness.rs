@@ -148,7 +148,7 @@ impl Fleet {
             arch: "x86_64".to_owned(),
             nano_cpus: 4_000_000_000,
             memory_bytes: 4 << 30,
-            platforms: vec!["wasip1".to_owned(), "wasip2".to_owned()],
+            capabilities: ["wasip1", "wasip2", "trigger:command", "trigger:http"].map(str::to_owned).into(),
             level: skep_api::membership::FEATURE_LEVEL,
             ..Default::default()
         };

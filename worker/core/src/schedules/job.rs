@@ -170,14 +170,14 @@ impl Job {
         }
         let why = match &member.seen.run {
             Run::Ended { how, .. } => match how.failure() {
-                Some((_, why)) => why,
+                Some((_, why)) => why.text,
                 None => return self.end(RunState::Complete, date),
             },
             Run::Refused { why, cause: Cause::Passing | Cause::Missing, .. } => {
-                active.retry = Some((why.clone(), now.after(RETRY_DELAY)));
+                active.retry = Some((why.text.clone(), now.after(RETRY_DELAY)));
                 return;
             }
-            Run::Refused { why, .. } => why.clone(),
+            Run::Refused { why, .. } => why.text.clone(),
             Run::Stopped(_) => return self.fail("its task was stopped", date),
             _ => return,
         };
@@ -345,7 +345,7 @@ impl Active {
     fn restart_at(&mut self, member: &Member<'_>, now: Time) -> Option<Time> {
         let mut seen = Observed { restarted: self.restarts.clone(), ..member.seen.clone() };
         seen.status.failures = self.restarts.len() as u64;
-        let end = seen.troubled(TaskState::Failed, "", now);
+        let end = seen.troubled(TaskState::Failed, &Default::default(), now);
         let policy = member.task.restart.as_ref().filter(|it| may_restart(it, &seen, &end))?;
         // A task that is refused at once must not keep the shell's loop busy.
         let at = now.after(restart_delay(policy, &self.restarts, now).max(RETRY_DELAY));

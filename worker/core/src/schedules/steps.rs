@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use skep_api::{Assignment, TaskState, Time};
+use skep_api::{Assignment, TaskState, Time, TaskError};
 
 use super::job::Member;
 use crate::{HealthState, Run, Step, Wanted, step};
@@ -23,9 +23,10 @@ pub(super) enum Order {
 /// The next step, or `None` for the usual one. `note` is the error that the task's status shows.
 pub(super) fn next(member: &Member<'_>, order: Order, note: &str, now: Time) -> Option<Step> {
     let (seen, state) = (member.seen, member.seen.status.state);
-    let show = |text: &str, until| match seen.status.err == text {
+    let note = &TaskError::new(note, None);
+let show = |error: &TaskError, until| match seen.status.err == error.text {
         true => Step::Wait(until),
-        false => Step::Report(seen.troubled(state, text, now)),
+        false => Step::Report(seen.troubled(state, error, now)),
     };
     let stop = Step::Stop { grace: seen.stop_grace };
     Some(match (order, &seen.run) {
@@ -51,7 +52,7 @@ pub(super) fn next(member: &Member<'_>, order: Order, note: &str, now: Time) -> 
         (Order::Run, Run::Running) if state < TaskState::Running => {
             Step::Report(seen.reached(TaskState::Running, "runs on its schedule", now))
         }
-        (Order::Run, Run::Running) if !seen.notice.is_empty() => show(&seen.notice, None),
+        (Order::Run, Run::Running) if !seen.notice.text.is_empty() => show(&seen.notice, None),
         (Order::Run, _) => show(note, None),
     })
 }

@@ -37,7 +37,7 @@ fn resumed(state: TaskState, run: Run) -> Observed {
 }
 
 fn refusal(cause: Cause, at: Time) -> Run {
-    Run::Refused { why: "No such image: x".to_owned(), cause, at }
+    Run::Refused { why: TaskError::new("No such image: x", None), cause, at }
 }
 
 fn ended(how: Ending) -> Run {
@@ -45,7 +45,7 @@ fn ended(how: Ending) -> Run {
 }
 
 fn broken() -> Run {
-    ended(Ending::Broken { code: 134, why: "trap: unreachable".to_owned() })
+    ended(Ending::Broken { code: 134, why: TaskError::new("trap: unreachable", None) })
 }
 
 #[test]
@@ -352,11 +352,11 @@ fn a_transient_error_after_a_restart_is_reported_and_retried() {
 #[test]
 fn trouble_around_a_running_task_is_reported_until_it_is_over() {
     let mut troubled = seen(TaskState::Running, Run::Running);
-    troubled.notice = "port 8080 is in use by another process on this node".to_owned();
+    troubled.notice = TaskError::new("port 8080 is in use by another process on this node", None);
     let mut stopping = troubled.clone();
-    stopping.status.err = stopping.notice.clone();
+    stopping.status.err = stopping.notice.text.clone();
     let mut over = stopping.clone();
-    over.notice.clear();
+    over.notice = TaskError::default();
     check(&[
         (
             TaskState::Running,

@@ -17,10 +17,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use skep_api::{
-    Assignment, AssignmentItem, CollectMap, GrantExtension, Id, Node, OrderBy, Service, Slot,
-    SlotGrant, Task, TaskState, TaskStatus, Time, Verdict,
-};
+use skep_api::{Assignment, AssignmentItem, CollectMap, GrantExtension, Id, Node, OrderBy, Service, Slot, SlotGrant, Task, TaskState, TaskStatus, Time, Verdict, TaskError};
 
 use self::choice::{Choice, Member};
 use super::{Affected, WantedSet};
@@ -54,7 +51,7 @@ struct OwnedSlot {
     /// The tasks and stand-ins that have a sandbox, and since when each is healthy.
     active: BTreeMap<Id<Task>, Option<Time>>,
     /// The last version that was rolled back here, and its error.
-    rolled_back: Option<(u64, String)>,
+    rolled_back: Option<(u64, TaskError)>,
 }
 
 /// The stand-in of a task, or the original of a stand-in.
@@ -161,8 +158,8 @@ impl WantedSet {
             Some((id, (state == TaskState::Running).then_some(since)))
         });
         let failed =
-            members.iter().find(|it| it.seen.status.verdict() == Some(Verdict::RolledBack));
-        let failed = failed.map(|it| (it.grant.version, it.seen.status.err.clone()));
+            members.iter().find(|it| it.seen.status.verdict == Some(Verdict::RolledBack));
+        let failed = failed.map(|it| (it.grant.version, it.seen.status.error()));
         let takes_over = |newest: &Member<'_>| {
             chosen == Some(Choice::Task(newest.task.task))
                 && newest.seen.run == Run::Running

@@ -28,8 +28,8 @@ pub(in crate::ingress) struct Listeners {
     entrance: Entrance,
     router: Arc<Router>,
     open: BTreeMap<u16, (AbortOnDropHandle<()>, DropGuard)>,
-    /// Why a port is not open; empty if all are.
-    error: watch::Sender<String>,
+    /// The ports that are not open, each with the reason.
+    errors: watch::Sender<Vec<(u16, String)>>,
 }
 
 impl Listeners {
@@ -40,7 +40,7 @@ impl Listeners {
             entrance,
             router,
             open: BTreeMap::new(),
-            error: watch::Sender::default(),
+            errors: watch::Sender::default(),
         }
     }
 
@@ -48,8 +48,8 @@ impl Listeners {
         self.open.keys().copied()
     }
 
-    pub(in crate::ingress) fn error(&self) -> String {
-        self.error.borrow().clone()
+    pub(in crate::ingress) fn errors(&self) -> Vec<(u16, String)> {
+        self.errors.borrow().clone()
     }
 
     /// Opens and closes listeners. `taken` says why a port belongs to something else on this node.
@@ -75,17 +75,16 @@ impl Listeners {
             }
             let error = error.filter(|_| self.are_needed);
             errors.extend(error.map(|error| {
-                format!("{error} (`skep daemon {flag}` moves routes to another port)")
+                (port, format!("{error} (`skep daemon {flag}` moves routes to another port)"))
             }));
         }
-        let error = errors.join("; ");
-        if error == self.error() {
+        if errors == self.errors() {
             return false;
         }
-        if !error.is_empty() {
-            tracing::warn!("cannot serve routes: {error}");
+        if !errors.is_empty() {
+            tracing::warn!("cannot serve routes: {}", joined(&errors));
         }
-        self.error.send_replace(error);
+        self.errors.send_replace(errors);
         true
     }
 
@@ -94,16 +93,16 @@ impl Listeners {
         &self,
         mut node: watch::Receiver<NodeDescription>,
     ) -> watch::Receiver<NodeDescription> {
-        let (ports, mut error) = (self.router.ports, self.error.subscribe());
-        let (sender, described) = watch::channel(labelled(&node.borrow_and_update(), ports, ""));
+        let (ports, mut errors) = (self.router.ports, self.errors.subscribe());
+        let (sender, described) = watch::channel(with(&node.borrow_and_update(), ports, &[]));
         tokio::spawn(skep_api::boxed(async move {
             loop {
                 tokio::select! {
                     Ok(()) = node.changed() => {}
-                    Ok(()) = error.changed() => {}
+                    Ok(()) = errors.changed() => {}
                     () = sender.closed() => return,
                 }
-                sender.send_replace(labelled(&node.borrow(), ports, &error.borrow()));
+                sender.send_replace(with(&node.borrow(), ports, &errors.borrow()));
             }
         }));
         described
@@ -137,8 +136,11 @@ impl Listeners {
     }
 }
 
-fn labelled(node: &NodeDescription, ports: RoutePorts, error: &str) -> NodeDescription {
-    let mut node = node.clone();
-    ports.report(&mut node, Some(error).filter(|error| !error.is_empty()));
-    node
+fn with(node: &NodeDescription, route_ports: RoutePorts, errors: &[(u16, String)]) -> NodeDescription {
+    let closed_route_ports = errors.iter().map(|(port, _)| *port).collect();
+    NodeDescription { route_ports, route_error: joined(errors), closed_route_ports, ..node.clone() }
+}
+
+fn joined(errors: &[(u16, String)]) -> String {
+    Vec::from_iter(errors.iter().map(|(_, error)| error.as_str())).join("; ")
 }

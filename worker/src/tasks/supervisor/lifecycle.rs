@@ -4,9 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{
-    Assignment, Error, GrantExtension, HealthGrant, Id, Task, TaskState, Verdict, WorkloadKind,
-};
+use skep_api::{Assignment, Error, GrantExtension, HealthGrant, Id, Task, TaskState, Verdict, WorkloadKind, TaskError};
 use skep_runtime::{Outcome, Output, Plan};
 use skep_worker_core::{Cause, Pressure, Run, shortened_grace};
 use tokio::sync::{mpsc, watch};
@@ -64,7 +62,7 @@ impl<E: Engine> Supervisor<E> {
         }
         let granted = plan::granted(task, &self.wanted);
         if let Err(error) = self.parts.check_data(task, &granted) {
-            let (why, at) = (error.to_task_error(&self.parts.conditions), crate::clock::steady());
+            let (why, at) = (TaskError::of_node(&error, &self.parts.conditions), crate::clock::steady());
             entry.seen.run = Run::Refused { why, cause: Cause::Missing, at };
             return;
         }
@@ -96,7 +94,7 @@ impl<E: Engine> Supervisor<E> {
     }
 
     pub(super) fn start(&mut self, id: Id<Task>) {
-        let verdict = self.tasks.get(&id).and_then(|entry| entry.seen.status.verdict());
+        let verdict = self.tasks.get(&id).and_then(|entry| entry.seen.status.verdict);
         if let (Some(Verdict::Unconfirmed), Some(task)) = (verdict, self.wanted.task(id))
             && let Some(slot) = self.wanted.extension(id).ok().and_then(|it| it.slot)
             && let Err(error) = self.trials.begin(task, &slot)

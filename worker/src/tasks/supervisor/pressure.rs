@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skep_api::{Id, Task, Time};
+use skep_api::{Id, Task, Time, TaskCause, TaskError};
 
 use super::faults::EARLY_INTERVAL;
 use super::{Entry, Supervisor};
@@ -47,11 +47,13 @@ impl<E: Engine> Supervisor<E> {
 impl Entry {
     /// Sets the task's notice from its port errors, its triggers, its resource pressure, its
     /// health check and its requests.
-    pub(super) fn set_notice(&mut self, ports: String) {
-        let all = [&ports, &self.mismatch, &self.trigger_notice, &self.held, &self.unchecked];
+    pub(super) fn set_notice(&mut self, ports: TaskError) {
+        let all = [&ports.text, &self.mismatch, &self.trigger_notice, &self.held, &self.unchecked];
         let all = all.into_iter().chain(&self.unreachable_route).map(String::as_str);
         let failing = self.requests.are_failing().then_some("most of its requests fail");
         let all = all.filter(|text| !text.is_empty()).chain(failing);
-        self.seen.notice = all.collect::<Vec<_>>().join("; ");
+        let text = all.collect::<Vec<_>>().join("; ");
+let cause = (!self.mismatch.is_empty()).then_some(TaskCause::WrongTarget);
+self.seen.notice = TaskError { text, cause, ..ports };
     }
 }

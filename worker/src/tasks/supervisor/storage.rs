@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use skep_api::{Id, Service, Task, TaskState};
+use skep_api::{Id, Service, Task, TaskState, TaskCause};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::mpsc;
 
@@ -12,7 +12,7 @@ use super::{Entry, Event, Supervisor};
 use crate::tasks::engine::Engine;
 
 /// The message of a preparing task that has no progress to report.
-pub(super) const PREPARING: &str = "preparing";
+const PREPARING: &str = "preparing";
 /// A download shorter than this is not reported.
 const FIRST_REPORT_AFTER: Duration = Duration::from_secs(1);
 /// Each report crosses the slow link and becomes a Raft entry.
@@ -74,11 +74,15 @@ impl<E: Engine> Supervisor<E> {
 
 impl Entry {
     /// Sets the message of a task that managers know as preparing. Returns whether it changed.
-    pub(super) fn set_progress(&mut self, message: String) -> bool {
+    pub(super) fn set_progress(&mut self, progress: Option<(TaskCause, String)>) -> bool {
+        let (cause, message) = progress.unzip();
+        let message = message.unwrap_or_else(|| PREPARING.to_owned());
         let status = &mut self.seen.status;
         let changes = status.state == TaskState::Preparing && status.message != message;
         if changes {
             status.message = message.into();
+            // An earlier attempt's error stays, and so does its cause.
+            status.cause = if status.err.is_empty() { cause } else { status.cause };
         }
         changes
     }
@@ -101,9 +105,8 @@ pub(super) async fn report_progress(
 ) -> Infallible {
     tokio::time::sleep(FIRST_REPORT_AFTER).await;
     loop {
-        let message = engine.progress(image).unwrap_or_else(|| PREPARING.to_owned());
         // The loop is gone only when the node stops.
-        let _ = events.send(Event::Progress(task, message)).await;
+        let _ = events.send(Event::Progress(task, engine.progress(image))).await;
         tokio::time::sleep(REPORT_PERIOD).await;
     }
 }

@@ -7,11 +7,12 @@ prop_compose! {
         id in id(), meta in meta(), name in text(),
         role in select(Role::ALL.to_vec()),
         stack in option::of(text()),
+        templates in texts(),
         proof in any::<[u8; 32]>(),
         expires_at in option::of(time()),
     ) -> Access {
         let proof = Digest(proof);
-        Access { id, meta, spec: AccessSpec { name, role, stack, proof, expires_at } }
+        Access { id, meta, spec: AccessSpec { name, role, stack, templates, proof, expires_at } }
     }
 }
 

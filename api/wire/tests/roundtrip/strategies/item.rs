@@ -93,7 +93,7 @@ prop_compose! {
     ) -> Item {
         let mut table = StoreTable::default();
         for (service, id, home, name) in stores {
-            let record = StoreRecord { id, home };
+            let record = StoreRecord { id, home: StoreHome::Node(home) };
             let location = StoreLocation { record, home_name: name.clone() };
             table.locations.entry(service).or_default().insert(name, location);
             table.hosted.insert(id, HostedStore { size_bytes, clients: [home].into(), tenant: None });

@@ -37,20 +37,27 @@ prop_compose! {
     fn node_description()(
         (hostname, os, arch, engine_version) in (text(), text(), text(), text()),
         (cpus, memory, tasks_max, lowest_port) in any::<(u64, u64, Option<u64>, u16)>(),
-        engine_labels in labels(),
+        (name, architectures, kept_compilers) in (text(), texts(), texts()),
+        (seal_key, route_error, devices) in (text(), text(), vec(texts(), 0..2)),
+        (http, https, closed_route_ports) in (any::<u16>(), any::<u16>(), vec(any::<u16>(), 0..2)),
+        (certificate_expiry, last_seen) in (option::of(time()), option::of(time())),
         generic in generics(),
-        platforms in texts(),
+        (capabilities, conditions) in (texts(), vec(select(NodeCondition::ALL.to_vec()), 0..3)),
         compiled in vec(any::<[u8; 32]>(), 0..3),
         issuer in option::of(any::<[u8; 32]>()),
         level: u32,
     ) -> NodeDescription {
         let issuer = issuer.map(Digest);
-        let platforms = platforms.into_iter().collect();
+        let capabilities = capabilities.into_iter().collect();
+        let conditions = conditions.into_iter().collect();
+        let engine = NodeEngine { name, architectures, kept_compilers };
+        let route_ports = RoutePorts { http, https };
         let compiled = compiled.into_iter().map(Digest).collect();
         let (cpus, memory) = (NanoCpus(cpus), Bytes(memory));
         NodeDescription {
-            hostname, os, arch, cpus, memory, tasks_max, engine_version, engine_labels, lowest_port,
-            generic, platforms, compiled, issuer, level,
+            hostname, os, arch, cpus, memory, tasks_max, engine_version, engine, seal_key,
+            lowest_port, generic, capabilities, conditions, devices, route_ports, route_error,
+            closed_route_ports, compiled, issuer, certificate_expiry, last_seen, level,
         }
     }
 }
@@ -66,9 +73,10 @@ prop_compose! {
         since in time(),
         spec_version: u64,
         clock: i64,
+        is_relayed: bool,
     ) -> NodeStatus {
         let (spec_version, clock) = (SpecVersion(spec_version), Skew::from_nanos_ahead(clock));
-        NodeStatus { state, message, addr, mesh_port, since, spec_version, clock }
+        NodeStatus { state, message, is_relayed, addr, mesh_port, since, spec_version, clock }
     }
 }
 

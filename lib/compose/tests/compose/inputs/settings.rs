@@ -21,7 +21,8 @@ fn a_host_address_survives_merging_printing_and_recovery() {
         let texts = [&*base, &service("ports: ['0.0.0.0:79:80', '127.0.0.3::80']")];
         let stack = deploy(&texts, &[]).unwrap();
         let ports = stack.services[0].endpoint.ports.iter();
-        let ports: Vec<_> = ports.map(|port| format!("{}{}", port.published, port.name)).collect();
+        let at = |addr: Option<_>| addr.map(|addr| format!("@{addr}")).unwrap_or_default();
+let ports: Vec<_> = ports.map(|it| format!("{}{}", it.published, at(it.host_ip))).collect();
         assert_eq!(
             ports,
             ["0@127.0.0.3", "79", "81@127.0.0.1", "81@127.0.0.2", "82@127.0.0.1", "83@::1"]

@@ -45,7 +45,7 @@ pub(crate) fn note(view: &View, changes: &mut Vec<Change>) {
         // Otherwise a release that drops the port later would reopen it on its earlier address.
         for entry in &mut all {
             entry.ports.retain(|it| {
-                new.port(it.protocol, it.published).is_none_or(|now| now.name == it.name)
+                new.port(it.protocol, it.published).is_none_or(|now| (&now.name, now.host_ip) == (&it.name, it.host_ip))
             });
         }
         retain_versions(&mut all, &|number| {
@@ -107,12 +107,13 @@ pub(crate) fn dropped_ports(view: &View, service: &Service) -> Vec<PortConfig> {
     }
     let mut open = BTreeMap::new();
     for port in all.iter().flat_map(|entry| &entry.ports) {
-        let IngressPort { protocol, published, target, name } = port.clone();
+        let IngressPort { protocol, published, target, name, host_ip } = port.clone();
         if view.publishers(protocol, published).next().is_none()
             && allows_port(view, service, published)
             && !is_held_by_other(view, service.id, protocol, published)
         {
-            let port = PortConfig { name, protocol, target, published, mode: PublishMode::Ingress };
+            let mode = PublishMode::Ingress;
+let port = PortConfig { name, protocol, target, published, mode, host_ip };
             open.entry((protocol, published)).or_insert(port);
         }
     }
@@ -174,7 +175,7 @@ impl Connectivity {
     }
 
     fn port(&self, protocol: Protocol, published: u16) -> Option<&IngressPort> {
-        let first = IngressPort { protocol, published, target: 0, name: String::new() };
+        let first = IngressPort { protocol, published, target: 0, name: String::new(), host_ip: None };
         let found = self.ports.range(first..).next();
         found.filter(|it| (it.protocol, it.published) == (protocol, published))
     }

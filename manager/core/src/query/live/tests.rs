@@ -339,7 +339,7 @@ fn a_dropped_port_does_not_return_to_an_earlier_host_address() {
     swarm.write(admit_update_service(&swarm.view(), id, meta.version, write).unwrap());
     swarm.run("run\nupdate web image=web:3 no-port=\nrun");
     let dropped = connectivity::dropped_ports(&swarm.view(), &web(&swarm));
-    let public = dropped.iter().filter(|port| port.host_ip().is_none());
+    let public = dropped.iter().filter(|port| port.host_ip.is_none());
     assert_eq!(Vec::from_iter(public.map(|port| port.published)), [81]);
 }
 

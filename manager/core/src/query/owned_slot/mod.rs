@@ -83,7 +83,7 @@ impl View {
 
 /// Whether the node of `task` has rolled it back, and its successor has the version before.
 pub(crate) fn is_undone(view: &View, task: &Task) -> bool {
-    task.status.verdict() == Some(Verdict::RolledBack)
+    task.status.verdict == Some(Verdict::RolledBack)
         && view
             .service(task.service)
             .and_then(|it| targets::own(view, it, task.slot, task.spec_version)?.hold)
@@ -109,7 +109,7 @@ pub(crate) fn last_established(view: &View, service: Id<Service>, slot: Slot) ->
 /// The slot's last task that was rolled back, unless its version or a later one has run since.
 pub(crate) fn last_rolled_back(view: &View, service: Id<Service>, slot: Slot) -> Option<&Task> {
     let failed = view.tasks_in(service, slot);
-    let failed = failed.filter(|task| task.status.verdict() == Some(Verdict::RolledBack));
+    let failed = failed.filter(|task| task.status.verdict == Some(Verdict::RolledBack));
     let failed = failed.max_by_key(|task| (task.meta.created_at, task.id))?;
     (failed.spec_version > last_established(view, service, slot)?.spec_version).then_some(failed)
 }
@@ -121,7 +121,7 @@ pub(crate) fn awaits_verdict(view: &View, service: &Service) -> bool {
         && view.tasks_of(service.id).any(|task| {
             task.is_wanted()
                 && task.status.state == TaskState::Running
-                && task.status.verdict() == Some(Verdict::Unconfirmed)
+                && task.status.verdict == Some(Verdict::Unconfirmed)
                 && !task.slot.node().is_some_and(|node| view.is_lost(node))
         })
 }

@@ -91,5 +91,5 @@ pub(crate) fn lasting_status(
         && !replaces_tasks(&service.spec, spec)
         && (!service.meta.stack.is_empty() || view.tasks_of(service.id).any(lags));
     let message = "update completed".to_owned();
-    lasts.then(|| UpdateStatus { state: UpdateState::Completed, message, ..status.clone() })
+    lasts.then(|| status.with(UpdateState::Completed, message))
 }

@@ -293,7 +293,7 @@ fn the_previous_version_may_call_on_a_network_that_the_new_one_leaves() {
 
 #[test]
 fn the_previous_version_keeps_its_kind_of_workload() {
-    let workload = |kind| Some(Workload { kind, platform: String::new(), needs: Vec::new() });
+    let workload = |kind| Some(Workload::new(kind, ""));
     let write = |swarm: &mut Cluster, mut changes: Vec<Change>, workload: Option<Workload>| {
         let [Change::Update(Object::Service(next))] = changes.as_mut_slice() else {
             panic!("one service is written")
@@ -343,7 +343,7 @@ fn a_node_without_the_previous_serial_port_waits_for_its_stage() {
     let mut swarm = deployed(CANARY, "mode=global label=skep.devices:/a");
     for (name, ports) in [("n1", "/a /b"), ("n2", "/a /b"), ("n3", "/b")] {
         let mut node = swarm.view().find_node(name).unwrap().clone();
-        node.description.offer_serial_ports(&Vec::from_iter(ports.split(' ').map(|it| vec![it])));
+        node.description.devices = ports.split(' ').map(|it| vec![it.to_owned()]).collect();
         swarm.apply(vec![Change::Update(Object::Node(node))]);
     }
     assert_eq!(after(&mut swarm, ""), "11--");

@@ -78,7 +78,7 @@ pub(crate) fn may_wait(view: &View, service: &Service) -> bool {
 fn last_started<'a>(view: &'a View, service: &Service, slot: Slot) -> Option<&'a Task> {
     let started = view.tasks_in(service.id, slot).filter(|task| {
         (depends_on::was_let_in(task) || task.status.is_established())
-            && task.status.verdict() != Some(Verdict::RolledBack)
+            && task.status.verdict != Some(Verdict::RolledBack)
     });
     started.max_by_key(|task| (task.meta.created_at, task.id))
 }

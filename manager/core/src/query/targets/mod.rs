@@ -208,7 +208,7 @@ fn returned_to<'a>(
     let has_failed = |version| {
         // The node may have rolled back several releases since.
         let mut all = view.tasks_in(service.id, slot).filter(|task| {
-            task.status.verdict() == Some(Verdict::RolledBack)
+            task.status.verdict == Some(Verdict::RolledBack)
                 && task.spec_version > last.spec_version
         });
         let is_of = |task| release::has_failed(view, service, version, task, kept);

@@ -180,7 +180,7 @@ impl Expander<'_> {
                 order.push(key);
             }
         }
-        let mut given = resources(&self.task.generic_resources());
+        let mut given = resources(&self.task.generic);
         given.extend(self.docker_socket());
         let kept = order.into_iter().filter_map(|key| {
             let value = values.get(key).copied().flatten()?;

@@ -44,7 +44,7 @@ impl Common {
 /// nodes.
 pub(super) fn of_service(view: &View, service: &Service) -> Vec<Item> {
     let mut items = super::http_routes::items(view, service);
-    items.extend(route::ingress_routes(view, service, |port| port.host_ip().is_some()));
+    items.extend(route::ingress_routes(view, service, |port| port.host_ip.is_some()));
     peer::with_places(view, items)
 }
 
@@ -92,7 +92,7 @@ fn node_extension(
 /// A service's ports on every address. Inputs: the service, its tasks and their nodes; all services
 /// and nodes while it retains ports.
 pub(super) fn ports(view: &View, service: &Service) -> Vec<Item> {
-    let routes = route::ingress_routes(view, service, |port| port.host_ip().is_none());
+    let routes = route::ingress_routes(view, service, |port| port.host_ip.is_none());
     peer::with_places(view, routes.collect())
 }
 

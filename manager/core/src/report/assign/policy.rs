@@ -21,7 +21,7 @@ pub(super) fn own_restart(
     }
     let is_fixed =
         view.service(task.service).is_some_and(|service| !view.service_settings(service).backs_off);
-    let policy = if is_fixed { policy.clone().without_backoff() } else { policy.clone() };
+    let policy = RestartPolicy { has_fixed_delay: is_fixed && policy.has_default_delay(), ..policy.clone() };
     if policy.max_attempts == 0 {
         return Some(policy);
     }

@@ -35,6 +35,6 @@ pub(super) fn holders(view: &View, node: Id<Node>) -> impl Iterator<Item = &skep
 }
 
 fn address(port: &PortConfig) -> Option<PortAddress> {
-    let at = SocketAddr::new(port.host_ip()?, port.published);
+    let at = SocketAddr::new(port.host_ip?, port.published);
     Some(PortAddress { protocol: port.protocol, at })
 }

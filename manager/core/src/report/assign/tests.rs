@@ -177,7 +177,7 @@ fn a_port_says_how_its_clients_are_served() {
     );
     let web = cluster.view().service_named("web").expect("web").clone();
     let workload =
-        Workload { kind: WorkloadKind::Http, platform: "wasip2".to_owned(), needs: vec![] };
+        Workload::new(WorkloadKind::Http, "wasip2");
     let web = Service { workload: Some(workload), ..web };
     cluster.apply(vec![crate::Change::Update(crate::Object::Service(web))]);
     let expected = (Some(WorkloadKind::Http), Balance::RoundRobin, Duration::ZERO, true);

@@ -33,6 +33,8 @@ pub struct Explanation {
     pub tasks: Vec<(Id<Task>, Vec<String>)>,
     /// Why its update or rollback is waiting or has stopped; empty if there is none.
     pub update: Vec<String>,
+    /// Whether that is the delay between tasks.
+    pub is_update_delayed: bool,
     /// Its tasks' allowed egress destinations.
     pub egress: String,
 }
@@ -64,7 +66,7 @@ pub fn explain_service(view: &View, service: &Service, now: Time) -> Explanation
         Some(server) => server_egress(view, service.id, server),
         None => egress(view, service.id, networks(&service.spec), settings.egress.as_deref()),
     };
-    Explanation { tasks, update: update::lines(view, service, now), egress: egress.describe() }
+    Explanation { tasks, update: update::lines(view, service, now), is_update_delayed: update::is_delayed(view, service, now), egress: egress.describe() }
 }
 
 /// Explains a task. The result may be empty.

@@ -102,7 +102,7 @@ fn reason(view: &View, task: &Task, spec: &ServiceSpec, node: &Node, filter: Fil
         Filter::Compiler => format!(
             "has no compiler, and no manager compiles for its wasmtime {}; upgrade it to the \
              managers' version of Skep, and run the default build on a manager",
-            node.description.wasmtime_version().escape_debug()
+            node.description.engine.wasmtime_version().escape_debug()
         ),
         Filter::Resources => lacking(view, spec, node).join(", "),
         Filter::Constraints => {

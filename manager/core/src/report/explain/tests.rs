@@ -289,6 +289,7 @@ fn stands(cluster: &mut Cluster, state: UpdateState, message: &str) {
         started_at: cluster.now,
         completed_at: None,
         message: message.to_owned(),
+failed_migration: None,
         slots: 1,
     });
     drop(view);

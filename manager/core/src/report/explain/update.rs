@@ -15,16 +15,7 @@ pub(super) fn lines(view: &View, service: &Service, now: Time) -> Vec<String> {
     let Some(status) = &service.update_status else { return Vec::new() };
     let way_on = match status.state {
         UpdateState::Updating | UpdateState::RollbackStarted => {
-            let needs = depends_on::waits_for(view, service);
-            if !needs.is_empty() {
-                return vec![format!("waits for {}", needs.join(", and for "))];
-            }
-            let staged = Rollout::staged(view, service);
-            if let Some((_, line)) = staged.and_then(|it| stages::describe(view, service, it, now))
-            {
-                return vec![line];
-            }
-            if let Some(line) = proof::obstacle(view, service, now) {
+            if let Some(line) = obstacle(view, service, now) {
                 return vec![line];
             }
             return waits_for(view, service, now)
@@ -41,6 +32,24 @@ pub(super) fn lines(view: &View, service: &Service, now: Time) -> Vec<String> {
         UpdateState::RollbackPaused => "update the service again to resume",
     };
     vec![status.message.clone(), way_on.to_owned()]
+}
+
+/// Whether [`lines`] describes the delay between tasks.
+pub(super) fn is_delayed(view: &View, service: &Service, now: Time) -> bool {
+    service.update_state().is_some_and(UpdateState::is_in_progress)
+        && obstacle(view, service, now).is_none()
+        && waits_for(view, service, now).is_some_and(|it| matches!(it.reason, UpdateReason::Delay))
+}
+
+/// What holds a running update, apart from its own tasks and delays.
+fn obstacle(view: &View, service: &Service, now: Time) -> Option<String> {
+    let needs = depends_on::waits_for(view, service);
+    if !needs.is_empty() {
+        return Some(format!("waits for {}", needs.join(", and for ")));
+    }
+    let staged = Rollout::staged(view, service);
+    let stage = staged.and_then(|it| stages::describe(view, service, it, now));
+    stage.map(|(_, line)| line).or_else(|| proof::obstacle(view, service, now))
 }
 
 /// Describes a wait and its time limit.

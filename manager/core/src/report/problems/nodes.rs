@@ -12,7 +12,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{Availability, Node, NodeCondition, NodeState, Notice, RoutePorts, Time, map_of};
+use skep_api::{Availability, Node, NodeCondition, NodeState, Time, map_of};
 
 use crate::state::{CAUSE_BYTES_MAX, NodeFaults, Problem, View, name_some, one_line};
 
@@ -41,11 +41,12 @@ pub(super) fn problems(view: &View, node: &Node, now: Time) -> Vec<Problem> {
         return problems;
     }
     let message = &node.status.message;
-    if !message.is_empty() && Notice::of(message) != Some(Notice::Relayed) {
+    if !message.is_empty() && !node.status.is_relayed {
         let problem = Problem::new("node-unreachable", &id, name, message, now);
         problems.push(problem.with_command("skep node ls"));
     }
-    if let Some(error) = RoutePorts::error(&node.description) {
+    let error = &node.description.route_error;
+if !error.is_empty() {
         let problem = Problem::new("port-closed", &id, name, error, now);
         problems.push(problem.with_command("skep route ls"));
     }
@@ -77,7 +78,7 @@ fn is_replaced(view: &View, node: &Node) -> bool {
     let precedes = |first: &Node, second: &Node| {
         let went_down = || view.date_of_past(first.status.since);
         first.status.state == NodeState::Down
-            && first.description.last_seen().unwrap_or_else(went_down)
+            && first.description.last_seen.unwrap_or_else(went_down)
                 <= view.date_of_past(second.meta.created_at)
     };
     let name = &node.description.hostname;

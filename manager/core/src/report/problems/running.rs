@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{Id, Notice, Service, Task, Time};
+use skep_api::{Id, Service, Task, Time, TaskCause};
 
 use crate::query::in_shell;
 use crate::query::targets::state::runs;
@@ -89,10 +89,7 @@ fn serves(view: &View, task: &Task) -> bool {
 }
 
 fn port_fault(task: &Task) -> Option<String> {
-    let error = Some(task.status.err.as_str()).filter(|error| !error.is_empty())?;
-    Notice::of_ports(error).find_map(|notice| match notice {
-        Notice::PortClosed(port) => Some(format!("port {port} cannot be opened")),
-        Notice::WrongTarget => Some("a published port leads to no listener".to_owned()),
-        _ => None,
-    })
+    let closed = task.status.closed_ports.first().map(|it| format!("port {it} cannot be opened"));
+    let has_wrong_target = task.status.cause == Some(TaskCause::WrongTarget);
+    closed.or_else(|| has_wrong_target.then(|| "a published port leads to no listener".to_owned()))
 }

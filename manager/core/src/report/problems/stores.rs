@@ -44,10 +44,10 @@ fn of_store(view: &View, name: &StoreName, record: StoreRecord, now: Time) -> Op
     if name.node().is_some_and(|id| view.node(id).is_none_or(|it| nodes::is_retired(view, it))) {
         return None;
     }
-    if view.is_home_removed(record.home()) {
+    if view.is_home_removed(record.home) {
         return problem(UNAVAILABLE, "its home has left the swarm; restore or remove it", None);
     }
-    if let Some(home) = record.home().node().filter(is_down) {
+    if let Some(home) = record.home.node().filter(is_down) {
         return problem(UNAVAILABLE, "its node is down", Some(home));
     }
     let mut down_member = None;

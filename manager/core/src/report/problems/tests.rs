@@ -120,7 +120,7 @@ fn a_node_that_is_off_has_no_conditions() {
     for (settings, count) in [("drain", 1), ("down", 1), ("drain down", 0)] {
         let view = cluster(&format!("node n1\nnode n1 {settings}")).view();
         let mut node = view.nodes().next().unwrap().clone();
-        node.description.set_conditions(&[NodeCondition::DiskFull]);
+        node.description.conditions = [NodeCondition::DiskFull].into();
         assert_eq!(nodes::problems(&view, &node, Time::ZERO).len(), count, "{settings}");
     }
 }
@@ -247,8 +247,9 @@ fn a_cause_has_only_the_first_clause_of_a_rejection() {
         ("it is refused; hint: credential helper `x` failed with hunter2", "it is refused"),
         ("No such image: web:1; hint: hunter2", "No such image: web:1"),
     ] {
-        let swarm =
-            cluster(&format!("node n1\nsvc web\ndecide\nstate web.1 rejected \"{error}\"\ndecide"));
+        let kind = if cause == "No such image: web:1" { "no-image" } else { "" };
+        let state = format!("state web.1 rejected \"{error}\" {kind}");
+        let swarm = cluster(&format!("node n1\nsvc web\ndecide\n{state}\ndecide"));
         let problems = list(&swarm.view(), &[], swarm.now);
         assert!(problems[0].cause.ends_with(&format!("rejected: {cause}")), "{problems:?}");
     }

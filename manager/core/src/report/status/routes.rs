@@ -120,7 +120,7 @@ pub fn route_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
     }
     let mut warnings = node_errors(view, |node| {
         reported_error(node).or_else(|| {
-            let (port, flag) = RoutePorts::of(&node.description).enabled().min()?;
+            let (port, flag) = node.description.route_ports.enabled().min()?;
             (port < node.description.lowest_port).then(|| {
                 format!("routes need port {port}: run `{}`, or set `{flag}`", open_port(port))
             })
@@ -134,7 +134,7 @@ pub fn route_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
 }
 
 fn reported_error(node: &Node) -> Option<String> {
-    let error = RoutePorts::error(&node.description)?;
+    let error = Some(&node.description.route_error).filter(|it| !it.is_empty())?;
     Some(error.chars().take(NODE_ERROR_CHARS_MAX).collect())
 }
 

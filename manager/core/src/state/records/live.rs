@@ -1,6 +1,7 @@
 //! The records of what a service's earlier live versions need.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use skep_api::{PortConfig, Protocol, Record};
@@ -32,14 +33,15 @@ pub(crate) struct IngressPort {
     pub(crate) protocol: Protocol,
     pub(crate) published: u16,
     pub(crate) target: u16,
-    /// Includes the host address.
     pub(crate) name: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) host_ip: Option<IpAddr>,
 }
 
 impl IngressPort {
     pub(crate) fn new(port: &PortConfig) -> Self {
-        let PortConfig { name, protocol, target, published, .. } = port.clone();
-        Self { protocol, published, target, name }
+        let PortConfig { name, protocol, target, published, host_ip, .. } = port.clone();
+        Self { protocol, published, target, name, host_ip }
     }
 }
 

@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use skep_api::{Id, Node, Record, StoreIdentity, StoreRecord};
+use skep_api::{Id, Node, Record, StoreIdentity, StoreRecord, StoreHome};
 
 /// A store's directory on a node that no store record points at.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreCopy {
     /// The directory's name.
     pub id: Id<StoreRecord>,
-    /// The encoded [home](Self::home) that holds it.
-    pub node: Id<Node>,
+    /// What holds it.
+    #[serde(rename = "node")]
+    pub home: StoreHome,
     /// The identity recorded in the directory. The name is empty if there is none.
     pub identity: StoreIdentity,
     pub(crate) state: CopyState,

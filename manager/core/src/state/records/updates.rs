@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use skep_api::{Need, Record, RequestOutcomes, SpecVersion, Time, Workload, WorkloadKind};
+use skep_api::{Need, Record, RequestOutcomes, SpecVersion, Time, Workload, WorkloadKind, ImageContent};
 
 /// An update that is not over, stored under its service's ID.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -66,22 +66,28 @@ pub(crate) struct KeptWorkload(pub(crate) Workload);
 #[derive(Serialize, Deserialize)]
 struct StoredWorkload {
     is_http: bool,
-    platform: String,
+    #[serde(rename = "platform")]
+    wasi: String,
     /// The [interface](Need::interface) of each need.
     needs: Vec<String>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    capabilities: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "ImageContent::is_compiled")]
+    content: ImageContent,
 }
 
 impl From<StoredWorkload> for KeptWorkload {
-    fn from(StoredWorkload { is_http, platform, needs }: StoredWorkload) -> Self {
+    fn from(StoredWorkload { is_http, wasi, needs, capabilities, content }: StoredWorkload) -> Self {
         let kind = if is_http { WorkloadKind::Http } else { WorkloadKind::Command };
-        Self(Workload { kind, platform, needs: Need::of(&needs) })
+        Self(Workload { kind, wasi, capabilities, content, needs: Need::of(&needs) })
     }
 }
 
 impl From<KeptWorkload> for StoredWorkload {
-    fn from(KeptWorkload(Workload { kind, platform, needs }): KeptWorkload) -> Self {
+    fn from(KeptWorkload(workload): KeptWorkload) -> Self {
+        let Workload { kind, wasi, capabilities, content, needs } = workload;
         let needs = needs.iter().map(|need| need.interface().to_owned()).collect();
-        Self { is_http: kind.takes_requests(), platform, needs }
+        Self { is_http: kind.takes_requests(), wasi, needs, capabilities, content }
     }
 }
 
@@ -121,10 +127,8 @@ impl Record for Resubmission {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RollbackWorkload {
     pub(crate) image: String,
-    pub(crate) is_http: bool,
-    pub(crate) platform: String,
-    /// The [interface](Need::interface) of each need.
-    pub(crate) needs: Vec<String>,
+    #[serde(flatten)]
+    pub(crate) workload: KeptWorkload,
 }
 
 impl Record for RollbackWorkload {

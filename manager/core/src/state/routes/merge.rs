@@ -198,5 +198,5 @@ pub(crate) fn conflict(route: &RouteSpec, other: &RouteSpec) -> bool {
 
 /// The ports on which nodes serve routes, each with the daemon's flag.
 pub(crate) fn route_ports(view: &View) -> BTreeSet<(u16, &'static str)> {
-    view.nodes().flat_map(|node| RoutePorts::of(&node.description).enabled()).collect()
+    view.nodes().flat_map(|node| node.description.route_ports.enabled()).collect()
 }

@@ -3,10 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{
-    Access, AccessSpec, Error, ErrorKind, Id, IdGen, Meta, Provisioner, Result, Role, STACK_LABEL,
-    Time,
-};
+use skep_api::{Access, AccessSpec, Error, ErrorKind, Id, IdGen, Meta, Result, Role, STACK_LABEL, Time};
 
 use super::{Admitted, name};
 use crate::state::{Change, Key, Object, View, not_found};
@@ -22,11 +19,8 @@ pub fn admit_create_access(
     ids: &mut IdGen,
 ) -> Result<Admitted<Access>> {
     name::check_file(&spec.name)?;
-    let provisioner = spec.stack.as_deref().and_then(Provisioner::of);
-    let stack = spec.stack.as_ref().filter(|_| provisioner.is_none());
-    if let Some(provisioner) = &provisioner {
-        crate::write::hosting::check_provisioner(view, provisioner, spec.role)?;
-    }
+    crate::write::hosting::check_provisioner(view, &spec)?;
+    let stack = spec.stack.as_ref();
     if let Some(stack) = stack {
         name::check_dns(stack)?;
         if spec.role == Role::Admin {
@@ -102,7 +96,7 @@ mod tests {
             name: name.to_owned(),
             role: Role::Viewer,
             stack: None,
-            proof: Digest([proof; 32]),
+            templates: Vec::new(), proof: Digest([proof; 32]),
             expires_at: expires_at.map(Time::from_secs),
         }
     }

@@ -13,11 +13,7 @@
 #[cfg(test)]
 mod tests;
 
-use skep_api::{
-    Availability, EndpointSpec, Error, Healthcheck, Id, IdGen, Mode, MountKind, Node, NodeState,
-    OrderBy, RestartCondition, Result, Service, ServiceOptions, ServiceSpec, Slot, StoreScope,
-    Task, TaskState, Workload, WorkloadKind, capability,
-};
+use skep_api::{Availability, EndpointSpec, Error, Healthcheck, Id, IdGen, Mode, MountKind, Node, NodeState, OrderBy, RestartCondition, Result, Service, ServiceOptions, ServiceSpec, Slot, StoreScope, Task, TaskState, Workload, WorkloadKind};
 
 use super::{name, service};
 use crate::query::constraint::all_hold;
@@ -145,7 +141,7 @@ fn check_call(service: &Service, call: &str) -> Result<()> {
         .hint("pass large values through standard input or a volume"));
     }
     let is_app =
-        |it: &Workload| it.is_handler() || it.capabilities().contains(&capability::INTERPRETERS);
+        |it: &Workload| it.is_handler() || it.is_interpreted();
     if service.workload.as_ref().is_some_and(is_app) {
         let name = &service.spec.name;
         return Err(refused(format!(
@@ -193,7 +189,7 @@ fn workload(view: &View, service: &Service) -> Result<Option<Workload>> {
     let triggers = view.get::<ServiceTriggers>(&service.id.to_string());
     let is_handler = workload.kind.takes_requests()
         || triggers.is_some_and(|triggers| triggers.images.contains_key(image));
-    if is_handler && !workload.capabilities().contains(&capability::INTERPRETERS) {
+    if is_handler && !workload.is_interpreted() {
         let name = &service.spec.name;
         return Err(refused(format!("the image of service {name} is a handler, not a command"))
             .hint("use a Python or JavaScript app, or a component that exports `wasi:cli/run`"));

@@ -119,8 +119,8 @@ mod tests {
         spec.task.component.healthcheck = Some(check("CMD ./check.sh", 0));
         let mut service = skep_api::Service::new(skep_api::Id::from_u128(1), spec);
         for (kind, is_admitted) in [(WorkloadKind::Command, true), (WorkloadKind::Http, false)] {
-            let platform = "wasip3+apps,interpreters".into();
-            service.workload = Some(skep_api::Workload { kind, platform, needs: vec![] });
+            let (content, plain) = (skep_api::ImageContent::Interpreted, skep_api::Workload::new(kind, "wasip3"));
+            service.workload = Some(skep_api::Workload { content, ..plain });
             assert!(crate::runs_in_shell(&service));
             assert_eq!(crate::admit_shell_use(&view, &service).is_ok(), is_admitted);
         }

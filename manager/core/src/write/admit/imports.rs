@@ -92,8 +92,7 @@ mod tests {
 
     fn service(platform: &str) -> Service {
         let mut service = Service::new(Id::from_u128(1), ServiceSpec::default());
-        let platform = platform.to_owned();
-        service.workload = Some(Workload { kind: WorkloadKind::Http, platform, needs: vec![] });
+        service.workload = Some(Workload::new(WorkloadKind::Http, platform));
         service
     }
 
@@ -108,7 +107,7 @@ mod tests {
                 let service = service(platform);
                 [None, Some("shop")].map(|by| admit_imports(&settings, by, &service, &[]).is_ok())
             };
-            assert_eq!((admits("wasip3+apps"), admits("wasip2")), (allowed, [true; 2]), "{policy}");
+            assert_eq!((admits("wasip3"), admits("wasip2")), (allowed, [true; 2]), "{policy}");
         }
     }
 
@@ -118,7 +117,7 @@ mod tests {
             name: "ci".into(),
             role: Role::Admin,
             stack: Some("shop".into()),
-            proof: Digest([0; 32]),
+            templates: Vec::new(), proof: Digest([0; 32]),
             expires_at: None,
         };
         let access = Access { id: Id::from_u128(2), meta: Meta::default(), spec };

@@ -60,7 +60,7 @@ fn count(service: &Service) -> usize {
 
 /// The ports that the stored version of `service` does not have.
 fn added<'a>(view: &View, service: &'a Service) -> impl Iterator<Item = &'a PortConfig> {
-    let key = |port: &PortConfig| (port.protocol, port.published, port.host_ip());
+    let key = |port: &PortConfig| (port.protocol, port.published, port.host_ip);
     let stored = view.service(service.id).into_iter();
     let stored: BTreeSet<_> = stored.flat_map(|old| &old.spec.endpoint.ports).map(key).collect();
     service.spec.endpoint.ports.iter().filter(move |port| !stored.contains(&key(port)))
@@ -75,7 +75,7 @@ fn check(view: &View, stack: Option<&str>, port: &PortConfig) -> Result<()> {
         return Err(Error::invalid(format!("port {number} is reserved for traffic between nodes"))
             .hint("publish another port"));
     }
-    let Some(addr) = port.host_ip() else { return Ok(()) };
+    let Some(addr) = port.host_ip else { return Ok(()) };
     let refused = |kind, rule: &str| {
         Error::new(kind, format!("port {number}: the host address {addr} needs {rule}"))
     };
@@ -95,10 +95,10 @@ mod tests {
     use super::*;
     use crate::tests::cluster;
 
-    fn publish(view: &View, name: &str, ports: std::ops::Range<u16>) -> Vec<Change> {
+    fn publish(view: &View, addr: &str, ports: std::ops::Range<u16>) -> Vec<Change> {
         let mut web = view.service_named("web").unwrap().clone();
         let port = |published| PortConfig {
-            name: name.into(),
+            host_ip: addr.parse().ok(),
             target: 80,
             published,
             ..Default::default()
@@ -112,13 +112,13 @@ mod tests {
     fn ports_that_would_harm_a_node_are_refused() {
         let view = cluster("node n1\nsvc web").view();
         assert_eq!(admit_ports(&view, None, &publish(&view, "", 80..90), 10), Ok(()));
-        for (stack, name, ports, message) in [
+        for (stack, addr, ports, message) in [
             (None, "", 80..91, "11 ports; the limit is 10"),
             (None, "", 2376..2379, "port 2377 is reserved"),
             (None, "", 7946..7947, "port 7946 is reserved"),
-            (Some("shop"), "@127.0.0.1", 80..81, "swarm-wide access"),
+            (Some("shop"), "127.0.0.1", 80..81, "swarm-wide access"),
         ] {
-            let error = admit_ports(&view, stack, &publish(&view, name, ports), 10).unwrap_err();
+            let error = admit_ports(&view, stack, &publish(&view, addr, ports), 10).unwrap_err();
             assert!(error.message.contains(message), "{error:?}");
         }
     }

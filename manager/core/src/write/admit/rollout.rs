@@ -116,7 +116,7 @@ pub fn admit_promote_rollout(
     let next = record.opening(last.min(record.stage + 1), now, &failed);
     let message = stages::message(view, service, &next);
     let update_status =
-        Some(UpdateStatus { state: UpdateState::Updating, message, ..status.clone() });
+        Some(status.with(UpdateState::Updating, message));
     // A new spec version gives the slots that returned to the previous version another turn.
     let spec_version =
         if is_halted { SpecVersion(service.meta.version) } else { service.spec_version };

@@ -189,7 +189,7 @@ fn resumed(view: &View, service: &Service) -> Option<Change> {
     let is_over = status.state.is_over();
     let update_status = (is_over && view.service_settings(service).has_migrations()).then(|| {
         let message = "update completed".to_owned();
-        UpdateStatus { state: UpdateState::Completed, message, ..status.clone() }
+        status.with(UpdateState::Completed, message)
     });
     let update_status = update_status.or_else(|| lasting_status(view, service, &service.spec));
     #[cfg(feature = "planted-bugs")]
@@ -236,6 +236,7 @@ pub(super) fn requested_rollback(slots: u64) -> UpdateStatus {
         started_at: Time::ZERO,
         completed_at: None,
         message: "manually requested rollback".to_owned(),
+failed_migration: None,
         slots,
     }
 }

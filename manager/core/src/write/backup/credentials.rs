@@ -144,7 +144,7 @@ mod tests {
                 name: name.into(),
                 role: Role::Admin,
                 stack: None,
-                proof,
+                templates: Vec::new(), proof,
                 expires_at: None,
             };
             let mut changes =

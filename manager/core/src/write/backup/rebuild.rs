@@ -21,10 +21,7 @@ mod pins;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{
-    Availability, CollectMap, Error, ErrorKind, Id, IdGen, Node, NodeRole, NodeState, OrderBy,
-    Result, StorageGrant, StoreRecord, TaskState, excerpt, map_of,
-};
+use skep_api::{Availability, CollectMap, Error, ErrorKind, Id, IdGen, Node, NodeRole, NodeState, OrderBy, Result, StorageGrant, StoreRecord, TaskState, excerpt, map_of, StoreHome};
 
 pub(crate) use self::hold::Hold;
 use super::coverage::may_run_on;
@@ -116,7 +113,7 @@ pub fn lose_nodes(view: &View, own: Id<Node>, keep_workers: bool) -> Vec<Change>
 /// It precedes [`start_rebuild`].
 pub fn lose_unlisted_store(view: &View, name: &str, ids: &mut IdGen) -> Option<Change> {
     let name = StoreName::parse(name).ok()?;
-    let record = StoreRecord { id: ids.next(), home: ids.next() };
+    let record = StoreRecord { id: ids.next(), home: StoreHome::Node(ids.next()) };
     (name.node().is_none() && name.record(view).is_none())
         .then(|| view.put_record(&name.to_string(), name.stack(), &record))
 }
@@ -284,7 +281,7 @@ impl<'a> State<'a> {
         StoreName::all(self.view).filter(|(name, record)| {
             let key = name.to_string();
             let meta = self.view.record_meta::<StoreRecord>(&key);
-            self.view.is_home_removed(record.home())
+            self.view.is_home_removed(record.home)
                 && meta.is_some_and(|meta| meta.version <= self.rebuild.version)
                 && name.node().is_none_or(|node| self.lost.contains_key(&node))
                 && !self.rebuild.abandoned.contains(&key)
@@ -302,19 +299,20 @@ impl<'a> State<'a> {
     }
 
     fn pending(&self) -> Vec<Pending> {
-        let stores = self.pending_stores().map(|(name, record)| {
-            let lost = self.lost.get(&record.home);
+        let stores = self.pending_stores().filter_map(|(name, record)| {
+            let lost_node = record.home.node()?;
+            let lost = self.lost.get(&lost_node);
             let node = self.store_destination(&name, lost.and_then(|lost| lost.successor));
             let node = node.filter(|_| !lost.is_some_and(LostNode::awaits_replacement));
             let renamed = node.filter(|_| name.node().is_some()).map(|node| name.on(node));
-            Pending {
+            Some(Pending {
                 is_volume: false,
                 name: name.to_string(),
                 new_name: renamed.as_ref().unwrap_or(&name).to_string(),
-                lost_node: record.home,
+                lost_node,
                 lost_host: lost.map(|lost| lost.hostname.clone()).unwrap_or_default(),
                 node,
-            }
+            })
         });
         let volumes = self.lost.iter().flat_map(|(id, lost)| {
             lost.volumes.iter().map(move |(name, volume)| Pending {

@@ -206,7 +206,7 @@ fn data_that_a_task_may_have_created_is_unreported_until_it_has_a_record() {
     let (stores, volumes) = ([store.clone()].into(), ["data".to_owned()].into());
     assert_eq!(unreported(&view, &ready), Unreported { stores, volumes, obstacle: None });
 
-    let record = StoreRecord { id: Id::from_u128(1), home: node };
+    let record = StoreRecord { id: Id::from_u128(1), home: node.into() };
     swarm.apply(vec![view.put_record(&store.to_string(), "", &record)]);
     hold_volume(&mut swarm, "n1", "data");
     assert_eq!(unreported(&swarm.view(), &ready), Unreported::default());
@@ -260,7 +260,7 @@ fn a_rebuild_starts_no_service_before_its_data_and_waits_for_no_lost_node() {
     let old = id(&swarm, "old");
     let per_node = format!("service:edge/default@{old}");
     for name in ["service:shop/default", per_node.as_str()] {
-        let record = StoreRecord { id: swarm.ids.next(), home: old };
+        let record = StoreRecord { id: swarm.ids.next(), home: old.into() };
         swarm.apply(vec![swarm.view().put_record(name, "", &record)]);
     }
     let first = join(&mut swarm, "first");
@@ -277,7 +277,7 @@ fn a_rebuild_starts_no_service_before_its_data_and_waits_for_no_lost_node() {
 
     // A volume that exists is not restored until the client says so.
     hold_volume(&mut swarm, "first", "data");
-    let record = StoreRecord { id: swarm.ids.next(), home: first };
+    let record = StoreRecord { id: swarm.ids.next(), home: first.into() };
     swarm.apply(vec![swarm.view().put_record("service:shop/default", "", &record)]);
     step(&mut swarm, &Request::default());
     assert_eq!(running(&swarm), [1, 1, 0, 0]);
@@ -293,7 +293,7 @@ fn a_rebuild_starts_no_service_before_its_data_and_waits_for_no_lost_node() {
     assert_eq!(swarm.view().node(heir).unwrap().spec.labels["zone"], "a");
     let new_name = progress(&swarm.view()).unwrap().pending.remove(0).new_name;
     assert_eq!(new_name, format!("service:edge/default@{heir}"));
-    let record = StoreRecord { id: swarm.ids.next(), home: heir };
+    let record = StoreRecord { id: swarm.ids.next(), home: heir.into() };
     swarm.apply(vec![swarm.view().put_record(&new_name, "", &record)]);
     step(&mut swarm, &Request::default());
     assert_eq!((running(&swarm), progress(&swarm.view())), ([1, 1, 1, 2], None));
@@ -309,7 +309,7 @@ fn rebuild_with_node_data(has_volume: bool) -> Cluster {
         hold_volume(&mut swarm, "old", "data");
     } else {
         swarm.run(r#"svc edge mode=global label=skep.stores:{"default":{"scope":"node"}}"#);
-        let record = StoreRecord { id: swarm.ids.next(), home: id(&swarm, "old") };
+        let record = StoreRecord { id: swarm.ids.next(), home: id(&swarm, "old").into() };
         let name = format!("service:edge/default@{}", record.home);
         swarm.apply(vec![swarm.view().put_record(&name, "", &record)]);
     }
@@ -436,7 +436,7 @@ fn a_store_that_is_newer_than_the_state_holds_only_its_own_services() {
 #[test]
 fn abandoned_data_ends_a_rebuild() {
     let mut swarm = swarm("node old\nsvc shop");
-    let record = StoreRecord { id: swarm.ids.next(), home: id(&swarm, "old") };
+    let record = StoreRecord { id: swarm.ids.next(), home: id(&swarm, "old").into() };
     swarm.apply(vec![swarm.view().put_record("service:shop/default", "", &record)]);
     let first = join(&mut swarm, "first");
     swarm.apply(lose_nodes(&swarm.view(), first, false));

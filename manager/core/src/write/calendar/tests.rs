@@ -72,7 +72,7 @@ fn admit_token(swarm: &mut Cluster, name: &str, lifetime: i64) -> Vec<Change> {
         name: name.to_owned(),
         role: Role::Viewer,
         stack: None,
-        proof: Digest([name.as_bytes()[0]; 32]),
+        templates: Vec::new(), proof: Digest([name.as_bytes()[0]; 32]),
         expires_at: Some(plus(date(swarm), lifetime)),
     };
     admit_create_access(&swarm.view(), spec, swarm.now, &mut swarm.ids).unwrap().changes

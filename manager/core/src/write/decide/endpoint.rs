@@ -16,10 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::RangeInclusive;
 
-use skep_api::{
-    EndpointMode, Id, Network, PortConfig, Protocol, PublishMode, Service, Task, TaskAddress,
-    TaskStatus, VirtualIp,
-};
+use skep_api::{EndpointMode, Id, Network, PortConfig, Protocol, PublishMode, Service, Task, TaskAddress, VirtualIp, TaskCause, TaskError};
 
 use super::subnet::given_out;
 use crate::query::live::connectivity;
@@ -44,10 +41,20 @@ enum Shortage {
     Subnet(String, String),
     #[error("network {0} not found")]
     Network(Id<Network>),
-    #[error("{0}")]
-    Tenant(String),
-    #[error("{0}")]
-    Stopped(String),
+    #[error("all ports of tenant {0} are in use")]
+    TenantPorts(String),
+    #[error("{}", .0.text)]
+    Withheld(TaskError),
+}
+
+impl Shortage {
+    fn cause(&self) -> Option<TaskCause> {
+        match self {
+            Self::Taken { .. } | Self::TenantPorts(_) => Some(TaskCause::Occupied),
+            Self::Withheld(error) => error.cause,
+            _ => None,
+        }
+    }
 }
 
 /// Gives a service the ports and virtual addresses of its spec.
@@ -83,15 +90,16 @@ pub(crate) fn allocate_tasks(view: &View) -> Allocation {
             .entry(service.id)
             .or_insert_with(|| plan(view, service).map(|_| service.endpoint.ports.clone()));
         let given = ports.clone().and_then(|ports| {
-            crate::query::stop::reason(view, task).map(Shortage::Stopped).map_or(Ok(()), Err)?;
-            budget.charge(view, task).map_err(Shortage::Tenant)?;
+            crate::query::stop::reason(view, task).map(Shortage::Withheld).map_or(Ok(()), Err)?;
+            budget.charge(view, task).map_err(Shortage::Withheld)?;
             let ports = crate::query::rollout::own_ports(view, service, task).unwrap_or(ports);
             Ok(Given { ports, addresses: addresses(view, task, &mut chooser)? })
         });
         match given {
             Ok(given) => allocation.given.push((task.id, given)),
             Err(shortage) => {
-                let status = TaskStatus { err: shortage.to_string(), ..task.status.clone() };
+                let error = TaskError::new(shortage.to_string(), shortage.cause());
+let status = task.status.clone().with_error(error);
                 if status != task.status {
                     allocation.refused.push(Change::TaskStatus { task: task.id, status });
                 }
@@ -238,7 +246,7 @@ impl<'a> Chooser<'a> {
             let port =
                 own.find(|port| is_free(*port) && !crate::SWARM_PORTS.contains(&(protocol, *port)));
             let none =
-                || Shortage::Tenant(format!("all ports of tenant {} are in use", tenant.name));
+                || Shortage::TenantPorts(tenant.name.clone());
             self.ports.extend(port.map(|port| (protocol, port)));
             return port.ok_or_else(none);
         }

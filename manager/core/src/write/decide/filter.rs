@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Compat, Id, Node, PortConfig, Protocol, Service, ServiceSpec, Task, Workload};
+use skep_api::{Compat, Id, Node, PortConfig, Protocol, Service, ServiceSpec, Task, Workload, TaskCause};
 
 use super::candidate::Candidates;
 use crate::query::constraint::Constraint;
@@ -45,7 +45,13 @@ const BASIC_PLATFORMS: [&str; 2] = ["wasip1", "wasip2"];
 impl Filter {
     /// The capabilities that a task needs of its node.
     pub(crate) fn needs<'a>(view: &'a View, task: &Task) -> Vec<&'a str> {
-        rollout::workload(view, task).map(Workload::capabilities).unwrap_or_default()
+        rollout::workload(view, task).map(Workload::requirements).unwrap_or_default()
+    }
+
+    /// [`TaskCause::Occupied`], if other tasks may release what this filter lacks.
+    pub(super) fn cause(self) -> Option<TaskCause> {
+        matches!(self, Self::Resources | Self::DevicesInUse | Self::HostPorts | Self::MaxReplicas)
+            .then_some(TaskCause::Occupied)
     }
 
     /// Swarm's message for this many rejected nodes.
@@ -269,7 +275,6 @@ impl<'a> Want<'a> {
         if filter == Filter::Devices && self.has_bus_device() {
             message = message.replace("serial port", "device");
         }
-        // The first clause gives `TaskCause::Occupied`, whose texts are frozen.
         if filter == Filter::DevicesInUse && self.has_bus_device() {
             return format!("{}; device already in use", Filter::Resources.explain(nodes.len()));
         }

@@ -21,10 +21,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use skep_api::{
-    Availability, Bytes, Generic, Id, NanoCpus, Node, NodeState, OrderBy, Service, ServiceSpec,
-    Slot, Task, TaskState, TaskStatus, Time,
-};
+use skep_api::{Availability, Bytes, Generic, Id, NanoCpus, Node, NodeState, OrderBy, Service, ServiceSpec, Slot, Task, TaskState, TaskStatus, Time, TaskCause, TaskError};
 
 use super::SlotKey;
 use crate::query::constraint;
@@ -217,7 +214,8 @@ impl FreeCapacity {
 }
 
 fn status(task: &Task, state: TaskState, (message, err): Words) -> Change {
-    let status =
-        TaskStatus { state, message: message.into(), err: err.to_owned(), ..task.status.clone() };
+    let error = TaskError::new(err, (state == TaskState::Rejected).then_some(TaskCause::Evicted));
+    let status = TaskStatus { state, message: message.into(), verdict: None, ..task.status.clone() };
+    let status = status.with_error(error);
     Change::TaskStatus { task: task.id, status }
 }

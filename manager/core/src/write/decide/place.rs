@@ -20,9 +20,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use skep_api::{
-    Generic, Id, Node, OrderBy, PortConfig, Service, SpecVersion, Task, TaskState, TaskStatus, Time,
-};
+use skep_api::{Generic, Id, Node, OrderBy, PortConfig, Service, SpecVersion, Task, TaskState, TaskStatus, Time, FrozenLabels, TaskCause, TaskError};
 
 use super::affinity::{Affinity, Pin};
 use super::candidate::Candidates;
@@ -187,7 +185,7 @@ impl<'a> Pass<'a, '_> {
                 None => self.assign(waiting, at, &want, CONFIRMED),
                 Some(filter) => {
                     let node = self.candidates.summary(at).node.as_ref();
-                    self.wait(waiting, want.explain_on(filter, node));
+                    self.wait(waiting, want.explain_on(filter, node), filter.cause());
                 }
             }
         }
@@ -239,12 +237,12 @@ impl<'a> Pass<'a, '_> {
     fn follow_volumes(&mut self, waiting: Waiting<'a>, want: &mut Want<'a>) -> Option<Waiting<'a>> {
         match self.affinity.pin(self.candidates, want, waiting.task) {
             Pin::Node(at) => self.assign(waiting, at, want, ASSIGNED),
-            Pin::Wait(reason) => self.wait(waiting, reason),
+            Pin::Wait(reason) => self.wait(waiting, reason, Some(TaskCause::Volume)),
             Pin::Avoid(nodes, reason) => {
                 want.outdated = nodes;
                 let left = self.spread(vec![waiting], want).pop();
                 want.outdated.clear();
-                left.into_iter().for_each(|waiting| self.wait(waiting, reason.clone()));
+                left.into_iter().for_each(|waiting| self.wait(waiting, reason.clone(), Some(TaskCause::Volume)));
             }
             Pin::Free => return Some(waiting),
         }
@@ -293,7 +291,7 @@ impl<'a> Pass<'a, '_> {
             None => self.assign(waiting, at, want, ASSIGNED),
             // The predecessor makes room next.
             Some(Filter::Resources) if preferred.is_some() => {
-                self.wait(waiting, Filter::Resources.explain(1));
+                self.wait(waiting, Filter::Resources.explain(1), Filter::Resources.cause());
             }
             Some(_) => return Some(waiting),
         }
@@ -318,41 +316,43 @@ impl<'a> Pass<'a, '_> {
             [] => "no suitable node".to_owned(),
             parts => format!("no suitable node ({})", parts.join("; ")),
         };
+        let cause = failures.iter().find_map(|(filter, _)| filter.cause());
         for waiting in tasks {
-            self.wait(waiting, err.clone());
+            self.wait(waiting, err.clone(), cause);
         }
     }
 
     fn assign(&mut self, waiting: Waiting<'_>, at: usize, want: &Want<'a>, message: &'static str) {
         let node = self.candidates.summary(at).id;
         if let Some(reason) = moves::reason_against(self.view, waiting.task, node) {
-            return self.wait(waiting, reason);
+            return self.wait(waiting, reason, Some(TaskCause::Volume));
         }
-        let mut generic = self.candidates.take(at, want);
+        let generic = self.candidates.take(at, want);
         let status = TaskStatus {
             state: TaskState::Assigned,
             message: message.into(),
             ..TaskStatus::default()
         };
         let summary = self.candidates.summary(at);
-        generic.extend(want.labels.freeze(&summary.node).map(|frozen| frozen.to_entry()));
+        let labels = want.labels.freeze(&summary.node);
         // Before the assignment, because the changes may be split into entries between the two.
         if has_volumes(want.spec) {
             self.changes.extend(self.affinity.placed(waiting.task, &summary.node));
         }
-        self.changes.push(waiting.change(Some(summary.id), generic, status));
+        self.changes.push(waiting.change(Some(summary.id), generic, labels, status));
     }
 
-    fn wait(&mut self, waiting: Waiting<'_>, err: String) {
-        let task = waiting.task;
-        if waiting.given.is_some() {
+    fn wait(&mut self, waiting: Waiting<'_>, err: String, cause: Option<TaskCause>) {
+        let status = if waiting.given.is_some() {
             let (state, message) = (TaskState::Pending, "pending task scheduling".into());
-            let status = TaskStatus { state, message, err, ..TaskStatus::default() };
-            self.changes.push(waiting.change(None, BTreeMap::new(), status));
-        } else if task.status.err != err {
-            let status = TaskStatus { err, ..task.status.clone() };
-            self.changes.push(waiting.change(None, BTreeMap::new(), status));
-        }
+            TaskStatus { state, message, ..TaskStatus::default() }
+        } else if (&waiting.task.status.err, waiting.task.status.cause) != (&err, cause) {
+            waiting.task.status.clone()
+        } else {
+            return;
+        };
+        let status = status.with_error(TaskError::new(err, cause));
+        self.changes.push(waiting.change(None, BTreeMap::new(), None, status));
     }
 }
 
@@ -369,12 +369,14 @@ impl Waiting<'_> {
         self,
         node: Option<Id<Node>>,
         generic: BTreeMap<String, Generic>,
+        labels: Option<FrozenLabels>,
         status: TaskStatus,
     ) -> Change {
         let Self { task, given } = self;
         let has = || Given { ports: task.ports.clone(), addresses: task.addresses.clone() };
         let Given { ports, addresses } = given.unwrap_or_else(has);
-        Change::TaskAssign { task: task.id, node, ports, addresses, generic, status }
+        let node_labels = labels.map(Box::new);
+        Change::TaskAssign { task: task.id, node, ports, addresses, generic, node_labels, status }
     }
 }
 

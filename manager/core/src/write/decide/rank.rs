@@ -12,6 +12,7 @@
 //! does, which divides the tasks first and redistributes those of a full branch among its siblings.
 //! The number of nodes in a branch has no effect.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
@@ -290,10 +291,10 @@ enum LabelSource {
 }
 
 /// The value of a node's label; empty if it lacks it, which is a branch of its own.
-fn value<'a>(label: &str, node: &'a Node) -> &'a str {
+fn value<'a>(label: &str, node: &'a Node) -> Cow<'a, str> {
     let found = name(label).and_then(|(source, name)| match source {
-        LabelSource::Node => node.spec.labels.get(name),
-        LabelSource::Engine => node.description.engine_labels.get(name),
+        LabelSource::Node => node.spec.labels.get(name).map(Cow::from),
+        LabelSource::Engine => node.description.engine_labels().remove(name).map(Cow::from),
     });
-    found.map_or("", String::as_str)
+    found.unwrap_or_default()
 }

@@ -80,6 +80,7 @@ pub(crate) fn begin(view: &View, service: &Service, now: Time) -> Vec<Change> {
         started_at: now,
         completed_at: None,
         message: staged.unwrap_or_else(|| "update in progress".to_owned()),
+failed_migration: None,
         slots,
     };
     if !is_due {
@@ -112,7 +113,7 @@ pub(crate) fn reconcile(view: &View, service: &Service, now: Time, ids: &mut IdG
         Next::Record(record) => {
             let message = stages::message(view, service, &record);
             let is_new = message != status.message;
-            let shown = is_new.then(|| UpdateStatus { message, ..status.clone() });
+            let shown = is_new.then(|| status.with(status.state, message));
             let shown = shown.map(|status| with_status(service, status));
             [record.put(view, service)].into_iter().chain(shown).collect()
         }
@@ -139,7 +140,7 @@ pub(crate) fn reconcile(view: &View, service: &Service, now: Time, ids: &mut IdG
                 _ => (UpdateState::Completed, "update completed"),
             };
             let message = message.to_owned();
-            let status = UpdateStatus { state, message, completed_at: Some(now), ..status.clone() };
+            let status = UpdateStatus { completed_at: Some(now), ..status.with(state, message) };
             vec![with_status(service, status)]
         }
     }

@@ -28,6 +28,13 @@ pub(super) fn abandon(
 ) -> Vec<Change> {
     let because = format!("because the migration {migration} failed");
     let mut changes = stop(view, service, status, because, UpdateFailureAction::Rollback);
+    for change in &mut changes {
+        if let Change::Update(Object::Service(ended)) = change
+            && let Some(status) = ended.update_status.as_mut().filter(|_| ended.id == service.id)
+        {
+            status.failed_migration = Some(migration.to_owned());
+        }
+    }
     if let [Change::Update(Object::Service(back))] = changes.as_mut_slice()
         && view
             .tasks_of(service.id)
@@ -77,7 +84,7 @@ pub(super) fn stop(
         (UpdateState::RollbackPaused, "rollback")
     };
     let message = format!("{what} paused {because}");
-    vec![with_status(service, UpdateStatus { state, message, ..status.clone() })]
+    vec![with_status(service, status.with(state, message))]
 }
 
 fn roll_back(
@@ -98,10 +105,8 @@ fn roll_back(
         .or_else(|| service.workload.clone())
         .filter(|_| view.service_settings(&back).external.is_none());
     back.update_status = Some(UpdateStatus {
-        state: UpdateState::RollbackStarted,
-        message: format!("update rolled back {because}"),
         slots: outdated_slots(view, &back),
-        ..status.clone()
+        ..status.with(UpdateState::RollbackStarted, format!("update rolled back {because}"))
     });
     // They stop first, because the rollback does not wait for tasks that run.
     let stops = restart::running_beside_heirs(view, &back);

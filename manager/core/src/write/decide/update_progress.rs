@@ -308,7 +308,7 @@ pub(super) fn is_failure(view: &View, task: &Task, policy: &UpdatePolicy) -> boo
         return false;
     }
     // The times of a late report say nothing about how long the task ran.
-    if let Some(verdict) = task.status.verdict() {
+    if let Some(verdict) = task.status.verdict {
         return verdict != Verdict::Confirmed;
     }
     task.status.started_at.is_none_or(|started| {

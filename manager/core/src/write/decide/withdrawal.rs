@@ -42,6 +42,7 @@ pub(crate) fn begun_by_write(view: &View, next: &Service) -> Option<UpdateStatus
         started_at: Time::ZERO,
         completed_at: None,
         message: "update in progress".to_owned(),
+failed_migration: None,
         slots: 0,
     };
     let begun = Service { update_status: Some(status.clone()), ..next.clone() };

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{Error, ErrorKind, Provisioner, Result, Role, Time, excerpt};
+use skep_api::{Error, ErrorKind, Result, Role, Time, excerpt, AccessSpec};
 
 use super::invitation::check_name_is_available;
 use crate::state::{Change, Invitation, TenantTemplate, View, refused};
@@ -59,25 +59,31 @@ impl TenantTemplate {
     }
 }
 
-/// Checks a new provisioner's credential.
-pub(crate) fn check_provisioner(view: &View, provisioner: &Provisioner, role: Role) -> Result<()> {
-    if role != Role::Viewer {
-        return Err(Error::invalid(format!("a provisioner cannot also have the role {role}")));
+/// Checks that a new credential has templates only as a provisioner, and then no stack.
+pub(crate) fn check_provisioner(view: &View, spec: &AccessSpec) -> Result<()> {
+    match spec.role {
+        Role::Provisioner if spec.stack.is_some() => {
+            Err(Error::invalid("a provisioner cannot be limited to a stack"))
+        }
+        Role::Provisioner => {
+            spec.templates.iter().try_for_each(|name| TenantTemplate::find(view, name).map(drop))
+        }
+        _ if spec.templates.is_empty() => Ok(()),
+        role => Err(Error::invalid(format!("a provisioner cannot also have the role {role}"))),
     }
-    provisioner.templates.iter().try_for_each(|name| TenantTemplate::find(view, name).map(drop))
 }
 
 /// Checks that a provisioner may make `request`. The errors reveal no other owner's objects.
 pub fn check_provisioner_request(
     view: &View,
-    provisioner: &Provisioner,
+    provisioner: &AccessSpec,
     request: &TenantRequest,
 ) -> Result<()> {
     let denied = |why: String| {
         Error::new(ErrorKind::PermissionDenied, format!("Permission denied: a provisioner {why}"))
     };
     let existing = view.tenant(&request.name);
-    if existing.is_some_and(|tenant| !provisioner.allows(&tenant.template)) {
+    if existing.is_some_and(|tenant| !provisioner.allows_template(&tenant.template)) {
         return Err(tenant_not_found(&request.name));
     }
     if let Some(name) = request.settings.keys().find(|name| *name != TEMPLATE) {
@@ -90,7 +96,7 @@ pub fn check_provisioner_request(
     if existing.is_some() {
         return Ok(());
     }
-    if !request.settings.get(TEMPLATE).is_some_and(|template| provisioner.allows(template)) {
+    if !request.settings.get(TEMPLATE).is_some_and(|template| provisioner.allows_template(template)) {
         return Err(denied("creates tenants only from its templates".to_owned())
             .hint("pass `--template NAME`; `skep tenant template ls` lists them"));
     }

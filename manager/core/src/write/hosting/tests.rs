@@ -3,9 +3,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use skep_api::{
-    Bytes, Digest, ImageInfo, Provisioner, Quota, SwarmSettings, Tenant, Time, WorkloadKind,
-};
+use skep_api::{Bytes, Digest, ImageInfo, Quota, SwarmSettings, Tenant, Time, WorkloadKind, AccessSpec, Role};
 
 use super::*;
 use crate::state::{SharedImages, StackExpiry};
@@ -188,7 +186,7 @@ fn a_provisioner_uses_its_templates_and_sets_no_policy() {
     }
     put(&mut swarm, "plain", "").unwrap();
     swarm.run("secret shop_key");
-    let provisioner = Provisioner::new(vec!["class".to_owned()]);
+    let provisioner = AccessSpec { name: "portal".to_owned(), role: Role::Provisioner, stack: None, templates: vec!["class".to_owned()], proof: Digest([2; 32]), expires_at: None };
     for (name, text, refusal) in [
         ("new", "template=class", ""),
         ("in-class", "suspended=true", ""),

@@ -68,11 +68,6 @@ pub fn replicate_later(
     (belongs && declared(view, name).is_none()).then(|| AwaitingReplication::mark(view, name))
 }
 
-/// [`due_conversions`], with the homes encoded.
-pub fn conversions(view: &View) -> Vec<(StoreName, Id<Node>)> {
-    due_conversions(view).into_iter().map(|(name, home)| (name, home.encode())).collect()
-}
-
 /// The stores that can be converted now, each with its new home.
 pub fn due_conversions(view: &View) -> Vec<(StoreName, StoreHome)> {
     let Ok(leader) = job_node(view, StoreHome::Group) else { return Vec::new() };
@@ -80,7 +75,7 @@ pub fn due_conversions(view: &View) -> Vec<(StoreName, StoreHome)> {
     let outward = declaring(view, Some(false)).into_iter().map(|name| (name, Wanted::Single));
     let due = |(name, wanted): (StoreName, Wanted)| {
         let record = name.record(view)?;
-        let home = wanted.destination(record.home(), leader)?;
+        let home = wanted.destination(record.home, leader)?;
         let is_due = match home {
             StoreHome::Group => obstacle(view, &name, record).is_none(),
             StoreHome::Node(_) => declared(view, &name) == Some(false),
@@ -98,7 +93,7 @@ pub(super) fn obstacle(view: &View, name: &StoreName, record: StoreRecord) -> Op
     } else if !is_complete(view) {
         let error = check_nodes(view).err().or_else(|| group_outage(view));
         Some(error.map_or("the group is still adding its members".to_owned(), |e| e.message))
-    } else if !is_connected(view, record.home) {
+    } else if !record.home.node().is_some_and(|node| is_connected(view, node)) {
         Some("its home node is not available".to_owned())
     } else {
         None

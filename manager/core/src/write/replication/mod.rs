@@ -32,7 +32,7 @@ pub(crate) use self::admission::admit_group_home;
 pub use self::admission::admit_replication;
 pub(crate) use self::assignment::assign_group;
 pub(crate) use self::conversion::new_home;
-pub use self::conversion::{conversions, due_conversions, first_home, replicate_later};
+pub use self::conversion::{due_conversions, first_home, replicate_later};
 pub use self::members::{guard_group, reconcile_group};
 pub(crate) use self::recovery::distrust_group;
 pub use self::recovery::{
@@ -51,7 +51,7 @@ pub fn group(view: &View) -> Option<&StoreGroup> {
 
 /// The node that serves a store: its home, or the group's leader as it was last reported.
 pub fn serving_node(view: &View, record: StoreRecord) -> Option<Id<Node>> {
-    record.home().node().or_else(|| leader(view))
+    record.home.node().or_else(|| leader(view))
 }
 
 /// The node that takes the jobs for `home`. Fails while the group cannot serve.
@@ -64,7 +64,7 @@ pub fn job_node(view: &View, home: StoreHome) -> Result<Id<Node>> {
 
 /// The nodes that hold a store's data: its home, or the group's members.
 pub fn holders(view: &View, record: StoreRecord) -> Vec<Id<Node>> {
-    match record.home() {
+    match record.home {
         StoreHome::Group => members(view).collect(),
         StoreHome::Node(node) => vec![node],
     }
@@ -83,15 +83,16 @@ pub(super) fn leader(view: &View) -> Option<Id<Node>> {
 /// Whether the group holds a store, or data that an administrator may still adopt.
 fn has_replicated_stores(view: &View) -> bool {
     view.all::<StoreRecord>().any(|(_, record)| record.is_replicated())
-        || StoreCopy::listed(view).any(|copy| copy.home() == StoreHome::Group)
+        || StoreCopy::listed(view).any(|copy| copy.home == StoreHome::Group)
 }
 
 /// The name of a node or of the group, for users.
-pub fn host_name(view: &View, node: Id<Node>) -> String {
-    match (StoreHome::decode(node), view.node(node)) {
-        (StoreHome::Group, _) => "(replicated)".to_owned(),
-        (StoreHome::Node(_), Some(node)) => node.description.hostname.clone(),
-        (StoreHome::Node(id), None) => id.to_string(),
+pub fn host_name(view: &View, home: impl Into<StoreHome>) -> String {
+    match home.into() {
+        StoreHome::Group => "(replicated)".to_owned(),
+        StoreHome::Node(id) => {
+            view.node(id).map_or_else(|| id.to_string(), |node| node.description.hostname.clone())
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{Id, IdGen, Node, Result, StoreGroup, StoreRecord};
+use skep_api::{Id, IdGen, Node, Result, StoreGroup, StoreRecord, StoreHome};
 use skep_data_core::recovery::{self, Survivor};
 
 use super::members::nominees;
@@ -12,7 +12,7 @@ use crate::state::{AwaitingReplication, Change, StoreCopy, View};
 use crate::write::stores::StoreName;
 
 /// The home of a store whose group was lost with all its nodes. No node has this ID.
-pub const LOST_GROUP: Id<Node> = Id::from_u128(0);
+pub const LOST_GROUP: StoreHome = StoreHome::Node(Id::from_u128(0));
 
 /// The nodes that a recovery asks for their copy, all at once. `--from` names any other.
 const SURVIVORS_MAX: usize = 64;

@@ -57,8 +57,8 @@ fn deploy(swarm: &mut Cluster, name: &str, stores: &str) -> Result<()> {
     for change in &mut changes {
         if let Change::Create(Object::Service(service)) = change {
             service.meta.stack = "shop".to_owned();
-            let platform = "wasip2,wasi:keyvalue/store@0.2.0-draft".to_owned();
-            service.workload = Some(Workload { kind: WorkloadKind::Http, platform, needs: vec![] });
+            let capabilities = ["wasi:keyvalue/store@0.2.0-draft".to_owned()].into();
+            service.workload = Some(Workload { capabilities, ..Workload::new(WorkloadKind::Http, "wasip2") });
         }
     }
     write(swarm, changes)
@@ -78,8 +78,8 @@ fn name() -> StoreName {
     StoreName::parse("shop/default").unwrap()
 }
 
-fn put_store(swarm: &mut Cluster, home: Id<Node>) -> StoreRecord {
-    let record = StoreRecord { id: swarm.ids.next(), home };
+fn put_store(swarm: &mut Cluster, home: impl Into<StoreHome>) -> StoreRecord {
+    let record = StoreRecord { id: swarm.ids.next(), home: home.into() };
     swarm.apply(vec![swarm.view().put_record("shop/default", "shop", &record)]);
     record
 }
@@ -103,7 +103,7 @@ fn replicating() -> Cluster {
     let mut swarm = three_managers();
     deploy(&mut swarm, "shop_web", REPLICATED).unwrap();
     settle(&mut swarm, "a");
-    put_store(&mut swarm, StoreRecord::GROUP);
+    put_store(&mut swarm, StoreHome::Group);
     settle(&mut swarm, "a");
     swarm
 }
@@ -143,15 +143,15 @@ fn a_new_store_waits_for_the_group_and_follows_its_declaration_or_the_default() 
     let worker = id(&swarm, "w");
     let home = |swarm: &Cluster| first_home(&swarm.view(), &name(), worker).map_err(|e| e.kind);
     deploy(&mut swarm, "shop_web", "{}").unwrap();
-    assert_eq!(home(&swarm), Ok(worker));
+    assert_eq!(home(&swarm), Ok(worker.into()));
     set_default(&mut swarm).unwrap();
     assert_eq!(home(&swarm), Err(skep_api::ErrorKind::Unavailable));
     settle(&mut swarm, "a");
-    assert_eq!(home(&swarm), Ok(StoreRecord::GROUP));
+    assert_eq!(home(&swarm), Ok(StoreHome::Group));
     deploy(&mut swarm, "shop_cache", SINGLE).unwrap();
-    assert_eq!(home(&swarm), Ok(worker));
+    assert_eq!(home(&swarm), Ok(worker.into()));
     deploy(&mut swarm, "shop_orders", REPLICATED).unwrap();
-    assert_eq!(home(&swarm), Ok(StoreRecord::GROUP));
+    assert_eq!(home(&swarm), Ok(StoreHome::Group));
 }
 
 #[test]
@@ -161,20 +161,20 @@ fn only_a_declaration_converts_an_existing_store() {
     let record = put_store(&mut swarm, worker);
     set_default(&mut swarm).unwrap();
     settle(&mut swarm, "b");
-    assert_eq!(conversions(&swarm.view()), []);
+    assert_eq!(due_conversions(&swarm.view()), []);
     deploy(&mut swarm, "shop_web", REPLICATED).unwrap();
-    assert_eq!(conversions(&swarm.view()), [(name(), StoreRecord::GROUP)]);
+    assert_eq!(due_conversions(&swarm.view()), [(name(), StoreHome::Group)]);
     run(&mut swarm, "node w down");
-    assert_eq!(conversions(&swarm.view()), []);
+    assert_eq!(due_conversions(&swarm.view()), []);
     assert_eq!(
         store_warnings(&swarm.view(), &name(), record),
         ["store shop/default is not replicated yet: its home node is not available"]
     );
-    put_store(&mut swarm, StoreRecord::GROUP);
+    put_store(&mut swarm, StoreHome::Group);
     deploy(&mut swarm, "shop_cache", SINGLE).unwrap();
-    assert_eq!(conversions(&swarm.view()), []);
+    assert_eq!(due_conversions(&swarm.view()), []);
     run(&mut swarm, "rm shop_web");
-    assert_eq!(conversions(&swarm.view()), [(name(), id(&swarm, "b"))]);
+    assert_eq!(due_conversions(&swarm.view()), [(name(), id(&swarm, "b").into())]);
 }
 
 #[test]
@@ -320,7 +320,7 @@ fn after_a_restore_the_groups_unlisted_store_is_adopted_and_never_created_empty(
     let forgotten = view.remove_record::<StoreRecord>("shop/default");
     swarm.apply(forgotten.into_iter().chain(crate::begin_store_survey(&view)).collect());
     for node in view.nodes() {
-        let (changes, _) = StoreReport::new(node.id, b"", Vec::new()).admit_rest(&swarm.view());
+        let (changes, _) = StoreReport::new(node.id.into(), b"", Vec::new()).admit_rest(&swarm.view());
         swarm.apply(changes);
     }
     let message = name().admit_first_use(&swarm.view()).unwrap_err().message;
@@ -328,7 +328,7 @@ fn after_a_restore_the_groups_unlisted_store_is_adopted_and_never_created_empty(
     assert!(admit_reporter(&swarm.view(), id(&swarm, "b")).is_err());
     admit_reporter(&swarm.view(), id(&swarm, "a")).unwrap();
     let held = HeldStore::new(record.id, name().identity(&view));
-    let report = StoreReport::new(StoreRecord::GROUP, b"", vec![held.clone()]);
+    let report = StoreReport::new(StoreHome::Group, b"", vec![held.clone()]);
     swarm.apply(report.admit_adoption(&swarm.view(), &held).unwrap());
     swarm.apply(Vec::from_iter(end_survey(&swarm.view())));
     assert_eq!(name().find(&swarm.view()), Ok(record));
@@ -356,7 +356,7 @@ fn after_a_restore_without_the_group_no_new_group_replaces_its_copies() {
         swarm.apply(StoreReport::of_group_copy(node, stores).admit_rest(&swarm.view()).0);
     }
     assert_eq!([a, b, c].map(|node| takes_group_copy(&swarm.view(), node)), [false, false, true]);
-    for report in view.nodes().map(|node| StoreReport::new(node.id, b"", Vec::new())) {
+    for report in view.nodes().map(|node| StoreReport::new(node.id.into(), b"", Vec::new())) {
         swarm.apply(report.admit_rest(&swarm.view()).0);
     }
     assert!(!takes_group_copy(&swarm.view(), c));
@@ -397,7 +397,7 @@ fn a_restored_state_retires_no_copy_until_the_leader_has_confirmed_it() {
 fn a_members_disk_condition_is_named() {
     let mut swarm = replicating();
     let mut node = swarm.view().find_node("b").unwrap().clone();
-    node.description.set_conditions(&[skep_api::NodeCondition::DiskReadOnly]);
+    node.description.conditions = [skep_api::NodeCondition::DiskReadOnly].into();
     swarm.apply(vec![Change::Update(Object::Node(node))]);
     let view = swarm.view();
     let warnings = store_warnings(&view, &name(), name().find(&view).unwrap());
@@ -417,8 +417,8 @@ fn after_a_rebuild_stores_run_on_one_node_until_there_are_three() {
     assert_eq!(serde_json::to_string(&AwaitingReplication {}).unwrap(), "{}");
     run(&mut swarm, "node x manager\nnode y manager");
     settle(&mut swarm, "x");
-    assert_eq!(conversions(&swarm.view()), [(name(), StoreRecord::GROUP)]);
-    put_store(&mut swarm, StoreRecord::GROUP);
+    assert_eq!(due_conversions(&swarm.view()), [(name(), StoreHome::Group)]);
+    put_store(&mut swarm, StoreHome::Group);
     run(&mut swarm, "");
     assert_eq!(swarm.view().all::<AwaitingReplication>().count(), 0);
 }
@@ -467,7 +467,7 @@ fn members_get_the_stores_clients_the_members_and_older_nodes_the_leader() {
 #[test]
 fn a_write_that_relies_on_the_group_also_rewrites_its_record() {
     let is_guarded = |swarm: &Cluster, name: &str, home| {
-        let record = StoreRecord::new(Id::from_u128(9), home);
+        let record = StoreRecord { id: Id::from_u128(9), home };
         let mut changes = vec![swarm.view().put_record(name, "shop", &record)];
         guard_group(&swarm.view(), &mut changes);
         matches!(&changes[1..], [Change::Update(group)] if group.is_record::<StoreGroup>())
@@ -477,7 +477,7 @@ fn a_write_that_relies_on_the_group_also_rewrites_its_record() {
     let node = StoreHome::Node(id(&swarm, "w"));
     assert!(is_guarded(&swarm, "shop/default", StoreHome::Group));
     assert!(!is_guarded(&swarm, "shop/default", node));
-    put_store(&mut swarm, StoreRecord::GROUP);
+    put_store(&mut swarm, StoreHome::Group);
     assert!(is_guarded(&swarm, "shop/default", node));
     assert!(!is_guarded(&swarm, "shop/other", StoreHome::Group));
 }

@@ -63,7 +63,8 @@ fn settings(spec: &ServiceSpec) -> BTreeMap<String, String> {
     };
     let ports = spec.endpoint.ports.iter().map(|it| {
         let mode = if it.mode == skep_api::PublishMode::Host { " on the host" } else { "" };
-        let port = format!("{} {}:{}/{}", it.name, it.published, it.target, it.protocol.name());
+        let at = it.host_ip.map(|addr| format!("@{addr}")).unwrap_or_default();
+let port = format!("{}{at} {}:{}/{}", it.name, it.published, it.target, it.protocol.name());
         format!("{}{mode}", port.trim_start())
     });
     let deploy = json!({

@@ -99,6 +99,7 @@ mod tests {
             started_at: skep_api::Time::ZERO,
             completed_at: None,
             message: String::new(),
+failed_migration: None,
             slots: 1,
         });
         swarm.apply(vec![Change::Update(Object::Service(web))]);

@@ -8,12 +8,12 @@ use crate::state::{Change, Key, Object};
 use crate::tests::{Cluster, cluster};
 use crate::{View, assignments, diff};
 
-/// A swarm at feature level 4 with one node, which reports `labels`.
-fn swarm(labels: &[(&str, &str)], script: &str) -> Cluster {
+/// A swarm with one node, which reports its port for HTTPS and an error.
+fn swarm((https, error): (u16, &str), script: &str) -> Cluster {
     let mut swarm = cluster("node n1");
     let mut node = swarm.view().nodes().next().unwrap().clone();
-    node.description.engine_labels =
-        labels.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
+    node.description.route_ports.https = https;
+    error.clone_into(&mut node.description.route_error);
     swarm.apply(vec![Change::Update(Object::Node(node))]);
     swarm.run(script);
     swarm
@@ -32,7 +32,7 @@ fn refusal(view: &View, visible: &View, changes: &[Change]) -> String {
 
 #[test]
 fn conflicts_are_judged_on_the_outcome_of_the_whole_request() {
-    let view = swarm(&[], "svc old label=skep.routes:a.test\nsvc new").view();
+    let view = swarm((443, ""), "svc old label=skep.routes:a.test\nsvc new").view();
     let weighted = r#"{"host": "a.test", "weight": 1}"#;
     for (old, new, expected) in [
         (None, "a.test/api,*.a.test", None),
@@ -65,7 +65,7 @@ fn conflicts_are_judged_on_the_outcome_of_the_whole_request() {
 #[test]
 fn a_service_keeps_the_port_that_routes_would_need() {
     let script = "svc proxy port=443:443\nsvc web\nsvc job mode=global-job";
-    let view = swarm(&[], script).view();
+    let view = swarm((443, ""), script).view();
     let mut changes = vec![write(&view, "web", "a.test")];
     assert_eq!(
         refusal(&view, &view, &changes),
@@ -75,14 +75,14 @@ fn a_service_keeps_the_port_that_routes_would_need() {
     changes.push(Change::Remove(Key::Service(view.service_named("proxy").unwrap().id)));
     assert_eq!(admit_routes(&view, &view, &changes), Ok(()));
 
-    let view = swarm(&[("skep.routes.https_port", "8443")], script).view();
+    let view = swarm((8443, ""), script).view();
     assert_eq!(admit_routes(&view, &view, &[write(&view, "web", "a.test")]), Ok(()));
     assert!(refusal(&view, &view, &[write(&view, "job", "a.test")]).contains("a job cannot"));
 }
 
 #[test]
 fn a_task_change_sends_no_routes() {
-    let mut swarm = swarm(&[], "svc web label=skep.routes:a.test\nrun");
+    let mut swarm = swarm((443, ""), "svc web label=skep.routes:a.test\nrun");
     let before = swarm.view();
     let (node, web) = (before.nodes().next().unwrap().id, before.service_named("web").unwrap().id);
     swarm.run("state web.1 failed");
@@ -98,7 +98,7 @@ fn a_task_change_sends_no_routes() {
 #[test]
 fn a_failing_route_says_why() {
     let script = "node n2\nsvc a label=skep.routes:a.test\nsvc b label=skep.routes:a.test";
-    let view = swarm(&[(RoutePorts::ERROR_LABEL, "port 80 is in use")], script).view();
+    let view = swarm((443, "port 80 is in use"), script).view();
     let expected = [
         "on n1: port 80 is in use",
         "no healthy task; see `skep service ps b`",
@@ -117,7 +117,7 @@ fn a_wildcard_and_a_host_under_it_need_a_caller_who_sees_both() {
         ("shop", "*.a.test", "y.x.a.test,a.test", false),
         ("", "*.a.test", "x.a.test", false),
     ] {
-        let mut swarm = swarm(&[], "svc new");
+        let mut swarm = swarm((443, ""), "svc new");
         let spec = crate::tests::service_spec("old", &[&format!("label=skep.routes:{old}")]);
         let mut created = crate::admit_create_service(&swarm.view(), spec, &mut swarm.ids).unwrap();
         let scope = Some(stack).filter(|stack| !stack.is_empty());
@@ -139,14 +139,14 @@ fn a_wildcard_and_a_host_under_it_need_a_caller_who_sees_both() {
 fn a_route_fails_while_all_its_weights_are_zero() {
     for (other, errors) in [(0, 1), (1, 0)] {
         let route = |weight| format!(r#"label=skep.routes:{{"host":"a.test","weight":{weight}}}"#);
-        let view = swarm(&[], &format!("svc a {}\nsvc b {}\nrun", route(0), route(other))).view();
+        let view = swarm((443, ""), &format!("svc a {}\nsvc b {}\nrun", route(0), route(other))).view();
         assert_eq!(route_statuses(&view, &view)[0].errors.len(), errors);
     }
 }
 
 #[test]
 fn a_redirected_host_has_one_owner_and_a_shared_route_one_protection() {
-    let mut swarm = swarm(&[], "svc old\nsvc new");
+    let mut swarm = swarm((443, ""), "svc old\nsvc new");
     let view = swarm.view();
     let route = |keys: &str| format!(r#"{{"host": "a.test", "weight": 1, {keys}}}"#);
     let old = write(&view, "old", &route(r#""redirect_from": "b.test", "allow_from": "::1""#));
@@ -165,7 +165,7 @@ fn a_redirected_host_has_one_owner_and_a_shared_route_one_protection() {
 
 #[test]
 fn the_services_of_a_shared_route_remove_the_forms_password_in_turn() {
-    let mut swarm = swarm(&[], "svc old\nsvc new");
+    let mut swarm = swarm((443, ""), "svc old\nsvc new");
     let route = |keys: &str| format!(r#"{{"host": "a.test", "weight": 1{keys}}}"#);
     let (open, login) = (route(""), route(r#", "basic_auth": "ui-login-1""#));
     let file = route(r#", "basic_auth": "staff""#);

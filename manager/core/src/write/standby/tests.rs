@@ -50,7 +50,7 @@ fn the_node_that_ran_a_sleeping_service_has_all_that_a_task_needs() {
     let mut swarm = asleep("");
     let view = swarm.view();
     let web = view.service_named("web").unwrap();
-    let record = StoreRecord { id: swarm.ids.next(), home: view.find_node("n2").unwrap().id };
+    let record = StoreRecord { id: swarm.ids.next(), home: view.find_node("n2").unwrap().id.into() };
     swarm.apply(vec![view.put_record("service:web/default", "", &record)]);
 
     let task = held(&swarm, "n1").unwrap();

@@ -34,12 +34,7 @@ impl StoreCopy {
 
     /// Whether its node is in the swarm, or the group of replicated stores holds it.
     pub(super) fn has_holder(&self, view: &View) -> bool {
-        !view.is_home_removed(self.home())
-    }
-
-    /// What holds it.
-    pub fn home(&self) -> StoreHome {
-        self.location().home()
+        !view.is_home_removed(self.home)
     }
 
     /// The store that it claims to be.
@@ -49,7 +44,7 @@ impl StoreCopy {
 
     /// Its directory and node.
     pub fn location(&self) -> StoreRecord {
-        StoreRecord { id: self.id, home: self.node }
+        StoreRecord { id: self.id, home: self.home }
     }
 
     /// The change that has its node delete it.
@@ -76,11 +71,11 @@ impl StoreCopy {
     }
 
     pub(super) fn key(&self) -> String {
-        Self::key_of(self.id, self.node)
+        Self::key_of(self.id, self.home)
     }
 
-    pub(super) fn key_of(id: Id<StoreRecord>, node: Id<Node>) -> String {
-        format!("{id}@{node}")
+    pub(super) fn key_of(id: Id<StoreRecord>, home: StoreHome) -> String {
+        format!("{id}@{home}")
     }
 
     /// A copy belongs to its store's stack, whose credentials may then see and retire it.
@@ -96,7 +91,7 @@ impl StoreCopy {
 
     /// Names it in a message.
     pub(super) fn describe(&self, view: &View) -> String {
-        format!("{} on node {}", self.id, host_name(view, self.node))
+        format!("{} on node {}", self.id, host_name(view, self.home))
     }
 }
 
@@ -118,10 +113,10 @@ impl StoreSurvey {
         Self::current(view).map(|survey| survey.at_ns)
     }
 
-    /// Whether `node` has reported its stores since the last restore.
-    pub(super) fn is_answered_by(view: &View, node: Id<Node>) -> bool {
+    /// Whether `home` has reported its stores since the last restore.
+    pub(super) fn is_answered_by(view: &View, home: impl Into<StoreHome>) -> bool {
         Self::current(view)
-            .zip(StoreDisk::of(view, node))
+            .zip(StoreDisk::of(view, home))
             .is_some_and(|(survey, disk)| disk.survey >= survey.number)
     }
 
@@ -162,13 +157,13 @@ impl StoreSurvey {
 }
 
 impl StoreDisk {
-    pub(super) fn of(view: &View, node: Id<Node>) -> Option<&Self> {
-        view.get(&node.to_string())
+    pub(super) fn of(view: &View, home: impl Into<StoreHome>) -> Option<&Self> {
+        view.get(&home.into().to_string())
     }
 
-    /// What identifies the disk of `node`, if anything does.
-    pub(super) fn key_digest(view: &View, node: Id<Node>) -> Option<&str> {
-        Self::of(view, node)?.key_digests.first().map(String::as_str)
+    /// What identifies the disk of `home`, if anything does.
+    pub(super) fn key_digest(view: &View, home: impl Into<StoreHome>) -> Option<&str> {
+        Self::of(view, home)?.key_digests.first().map(String::as_str)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The admission of a store's first use, adoption, move and removal.
 
-use skep_api::{Error, ErrorKind, Id, Node, Result, StoreRecord};
+use skep_api::{Error, ErrorKind, Id, Node, Result, StoreRecord, StoreHome};
 
 use super::StoreName;
 use super::copies::{Ownership, host_name};
@@ -73,7 +73,7 @@ impl StoreName {
     /// The data that must have the store's name on its disk before earlier data is deleted. `None` if
     /// the store or its home was removed.
     pub fn awaited_data(&self, view: &View) -> Option<StoreRecord> {
-        self.record(view).filter(|it| it.is_replicated() || view.home_node(it.home()).is_some())
+        self.record(view).filter(|it| it.is_replicated() || view.home_node(it.home).is_some())
     }
 
     /// Gives `old` this `state`, and makes the unclaimed copies spare ones.
@@ -87,7 +87,7 @@ impl StoreName {
         let spares = copies.iter().map(|copy| copy.with_state(CopyState::Spare));
         let old = old.map(|old| StoreCopy {
             id: old.id,
-            node: old.home,
+            home: old.home,
             identity: self.identity(view),
             state,
             is_late: false,
@@ -100,7 +100,7 @@ impl StoreName {
         let is_meant = |copy: &StoreCopy| {
             from.is_empty()
                 || copy.id.to_string() == from
-                || view.find_node(from).is_ok_and(|node| node.id == copy.node)
+                || view.find_node(from).is_ok_and(|node| copy.home == node.id)
         };
         let bears_name = |copy: &StoreCopy| match copy.name() {
             Some(name) => name == *self,
@@ -146,17 +146,17 @@ impl StoreName {
         Ok(changes)
     }
 
-    /// Checks that the store can move to `node`. Returns its record and that record's version.
-    pub fn admit_move(&self, view: &View, node: Id<Node>) -> Result<(StoreRecord, u64)> {
+    /// Checks that the store can move to `home`. Returns its record and that record's version.
+    pub fn admit_move(&self, view: &View, home: StoreHome) -> Result<(StoreRecord, u64)> {
         let record = self.find(view)?;
         if self.node.is_some() {
             return Err(refused(format!("store {} stays on its node", self.display(view)))
                 .hint("copy its data with `skep store export` and `skep store import`"));
         }
-        [record.home, node]
-            .into_iter()
+        [record.home, home]
+            .into_iter().filter_map(StoreHome::node)
             .try_for_each(|node| crate::query::held::check(view, node))?;
-        self.admit_put(view, StoreRecord { home: node, ..record }, Some(record))?;
+        self.admit_put(view, StoreRecord { home, ..record }, Some(record))?;
         let meta = view.record_meta::<StoreRecord>(&self.to_string());
         Ok((record, meta.map_or(0, |meta| meta.version)))
     }
@@ -178,7 +178,7 @@ impl StoreName {
         let mut warnings = replication::store_warnings(view, self, record);
         let name = self.display(view);
         if let Some((tenant, home)) =
-            view.tenant_of_stack(self.stack()).zip(view.home_node(record.home()))
+            view.tenant_of_stack(self.stack()).zip(view.home_node(record.home))
             && !allows_node(tenant, home)
         {
             let fix = match self.node {
@@ -203,7 +203,7 @@ impl StoreName {
 /// Warnings that name the stores and volumes which only `node` holds.
 pub fn sole_data_warnings(view: &View, node: Id<Node>) -> Vec<String> {
     let stores = StoreName::all(view).filter(|(_, record)| record.home == node);
-    let copies = StoreCopy::listed(view).filter(|copy| copy.node == node);
+    let copies = StoreCopy::listed(view).filter(|copy| copy.home == node);
     let copies = copies.filter(|copy| copy.state == CopyState::Unclaimed);
     let names = stores.map(|(name, _)| name).chain(copies.filter_map(StoreCopy::name));
     let stores = list(names.map(|name| name.display(view)).collect());

@@ -218,7 +218,7 @@ impl StoreName {
     ) -> Result<Change> {
         if record.is_replicated() {
             replication::admit_group_home(view, self)?;
-        } else if view.is_home_removed(record.home()) {
+        } else if view.is_home_removed(record.home) {
             return Err(refused(format!("node {} is not in the swarm", record.home))
                 .hint("choose a node that `skep node ls` shows"));
         }
@@ -237,12 +237,12 @@ impl StoreName {
             let hint = format!("each node has its own: write `{self}@NODE`, or use another name");
             self.check_shared_use(view).map_err(|error| error.hint(hint))?;
         }
-        if self.node.is_some_and(|node| node != record.home) {
+        if self.node.is_some_and(|node| record.home != node) {
             return Err(refused(format!("store {} stays on its node", self.display(view)))
                 .hint("leave out `--node`, or put the other node's name after the `@`"));
         }
         if let (Some(tenant), Some(home)) =
-            (view.tenant_of_stack(self.stack()), view.home_node(record.home()))
+            (view.tenant_of_stack(self.stack()), view.home_node(record.home))
             && !allows_node(tenant, home)
         {
             let (tenant, home) = (&tenant.name, &home.description.hostname);
@@ -339,7 +339,7 @@ pub(crate) fn assignments(view: &View, node: Id<Node>) -> Vec<Item> {
     }
     let locations = table.locations.values().flat_map(BTreeMap::values);
     let homes: BTreeSet<_> =
-        locations.filter_map(|location| location.record.home().node()).chain(members).collect();
+        locations.filter_map(|location| location.record.home.node()).chain(members).collect();
     let mut items = places(view, homes.into_iter().filter(|home| *home != node));
     items.push(Item::Stores(Arc::new(table)));
     items
@@ -352,7 +352,7 @@ fn table(view: &View, home: StoreHome) -> StoreTable {
         return table;
     }
     let replicas = match home {
-        _ if stores.iter().any(|(_, record)| record.home() == home) => {
+        _ if stores.iter().any(|(_, record)| record.home == home) => {
             replicas(view, view.tasks().chain(&crate::write::standby::tasks(view)))
         }
         StoreHome::Node(node) => {
@@ -363,12 +363,12 @@ fn table(view: &View, home: StoreHome) -> StoreTable {
     for (name, record) in stores {
         let replicas = replicas.get(&name.owner).map_or(&[][..], Vec::as_slice);
         for (service, _) in replicas.iter().filter(|(_, at)| StoreHome::Node(*at) == home) {
-            let home = view.home_node(record.home()).map(|home| home.description.hostname.clone());
+            let home = view.home_node(record.home).map(|home| home.description.hostname.clone());
             let home_name = home.unwrap_or_else(|| format!("{} (removed)", record.home));
             let locations = table.locations.entry(*service).or_default();
             locations.insert(name.label.clone(), StoreLocation { record, home_name });
         }
-        if record.home() == home {
+        if record.home == home {
             let clients = replicas.iter().map(|(_, at)| *at).collect();
             let size_bytes = name.size_bytes(view);
             let tenant = view.tenant_of_stack(name.stack()).map(|tenant| tenant.grant());
@@ -478,7 +478,7 @@ mod tests {
         assert_eq!(name(n2, lone.id, "default").unwrap(), "service:shop/default");
         assert_eq!([name(n2, web.id, "default"), name(n1, web.id, "other")], [None, None]);
 
-        let record = StoreRecord { id: Id::from_u128(1), home: n2 };
+        let record = StoreRecord { id: Id::from_u128(1), home: n2.into() };
         swarm.apply(vec![view.put_record("shop/default", "shop", &record)]);
         for script in ["wait 1", "rm shop_web"] {
             swarm.run(script);

@@ -49,7 +49,7 @@ impl StoreName {
         ids: &mut IdGen,
     ) -> Result<StorePlan> {
         let cause = match source {
-            Source::Home(_) => Cause::Move(self.admit_move(view, home.encode())?.1),
+            Source::Home(_) => Cause::Move(self.admit_move(view, home)?.1),
             _ => Cause::Command,
         };
         self.plan(view, cause, source, home, ids)
@@ -63,7 +63,7 @@ impl StoreName {
         leader: Id<Node>,
     ) -> Result<StoreHome> {
         let fallback = self.node.unwrap_or(leader);
-        match replaced.map(|old| old.home()) {
+        match replaced.map(|old| old.home) {
             None => new_home(view, self, fallback),
             Some(home) if view.is_home_removed(home) => Ok(StoreHome::Node(fallback)),
             Some(home) => Ok(self.node.map_or(home, StoreHome::Node)),
@@ -78,7 +78,7 @@ impl StoreName {
         home: StoreHome,
         ids: &mut IdGen,
     ) -> Result<StorePlan> {
-        let placement = Placement::new(source, StoreRecord::new(ids.next(), home), group(view));
+        let placement = Placement::new(source, StoreRecord { id: ids.next(), home }, group(view));
         self.admit_put(view, placement.to, placement.replaced())?;
         Ok(StorePlan { name: self.clone(), placement, cause, tenant: self.identity(view).tenant })
     }

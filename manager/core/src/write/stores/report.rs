@@ -57,14 +57,13 @@ pub struct HeldStore {
 /// All store directories of a node.
 #[derive(Debug, Clone)]
 pub struct StoreReport {
-    /// The encoded home, as the records of copies and disks have it.
-    node: Id<Node>,
+    home: StoreHome,
     key_digests: Vec<String>,
     stores: Vec<HeldStore>,
     /// Set if this is only that node's copy of the group, which may lack stores.
     copy_of: Option<Id<Node>>,
     /// The directories of the [rivals](Self::rivals) that responded.
-    pub probed: BTreeMap<Id<Node>, Vec<HeldStore>>,
+    pub probed: BTreeMap<StoreHome, Vec<HeldStore>>,
 }
 
 /// What the reporting node is told.
@@ -118,26 +117,26 @@ impl HeldStore {
 }
 
 impl StoreReport {
-    /// The report of `node`, whose data directory has the secrets in `disk_key`, newest first.
-    pub fn new(node: Id<Node>, disk_key: &[u8], mut stores: Vec<HeldStore>) -> Self {
+    /// The report of `home`, whose data directory has the secrets in `disk_key`, newest first.
+    pub fn new(home: StoreHome, disk_key: &[u8], mut stores: Vec<HeldStore>) -> Self {
         stores.order_by_key(|held| held.id);
         stores.dedup_by_key(|held| held.id);
         let keys = disk_key.chunks(DISK_KEY_BYTES).take(DISK_KEYS_MAX);
         let key_digests = keys.map(|key| Digest(Sha256::digest(key).into()).hex()).collect();
-        Self { node, key_digests, stores, copy_of: None, probed: BTreeMap::new() }
+        Self { home, key_digests, stores, copy_of: None, probed: BTreeMap::new() }
     }
 
     /// The stores in the copy that `node` has of a group which the restored state lacks. They add
     /// to what other nodes have reported.
     pub fn of_group_copy(node: Id<Node>, stores: Vec<HeldStore>) -> Self {
-        Self { copy_of: Some(node), ..Self::new(StoreHome::Group.encode(), &[], stores) }
+        Self { copy_of: Some(node), ..Self::new(StoreHome::Group, &[], stores) }
     }
 
     /// Refuses a report that would make the swarm's state grow without bound. It is not cut short,
     /// because a store that it left out could be created empty.
     pub fn check_limits(&self, view: &View) -> Result<()> {
         let listed = BTreeSet::from_iter(view.all::<StoreRecord>().map(|(_, record)| record.id));
-        let kept = StoreCopy::all(view).filter(|it| self.copy_of.is_some() && it.node == self.node);
+        let kept = StoreCopy::all(view).filter(|it| self.copy_of.is_some() && it.home == self.home);
         let ids = self.stores.iter().map(|held| held.id).chain(kept.map(|copy| copy.id));
         let unlisted = BTreeSet::from_iter(ids.filter(|id| !listed.contains(id))).len();
         for (what, given, max) in [
@@ -153,8 +152,8 @@ impl StoreReport {
         Ok(())
     }
 
-    /// The other homes, encoded, that must be asked whether they hold the stores that this one claims.
-    pub fn rivals(&self, view: &View) -> BTreeSet<Id<Node>> {
+    /// The other homes that must be asked whether they hold the stores that this one claims.
+    pub fn rivals(&self, view: &View) -> BTreeSet<StoreHome> {
         let mut homes = BTreeSet::new();
         for held in &self.stores {
             homes.extend(predecessors(view, held).map(|(_, record)| record.home));
@@ -168,8 +167,8 @@ impl StoreReport {
                 _ => {}
             }
         }
-        let is_lost = |home| StoreHome::decode(home).node().is_some_and(|node| view.is_lost(node));
-        homes.retain(|home| *home != self.node && !is_lost(*home));
+        let is_lost = |home: StoreHome| home.node().is_some_and(|node| view.is_lost(node));
+        homes.retain(|home| *home != self.home && !is_lost(*home));
         homes
     }
 
@@ -185,7 +184,7 @@ impl StoreReport {
     ///
     /// Only a node's first report does this: the disk could be a clone of one that is still in use.
     pub fn admit_rejoin(&self, view: &View) -> Vec<Change> {
-        if StoreDisk::of(view, self.node).is_some() {
+        if StoreDisk::of(view, self.home).is_some() {
             return Vec::new();
         }
         let is_earlier = |node: &&Node| {
@@ -194,7 +193,7 @@ impl StoreReport {
         };
         let mark_down = |mut node: Node| {
             node.status.state = NodeState::Down;
-            node.status.message = format!("rejoined as node {}", self.node);
+            node.status.message = format!("rejoined as node {}", self.home);
             Change::Update(Object::Node(node))
         };
         view.nodes().filter(is_earlier).cloned().map(mark_down).collect()
@@ -209,7 +208,7 @@ impl StoreReport {
     /// The changes for one of the [adoptions](Self::adoptions); none if it is no longer due.
     pub fn admit_adoption(&self, view: &View, held: &HeldStore) -> Result<Vec<Change>> {
         let Verdict::Adopt(name) = self.judge(view, held) else { return Ok(Vec::new()) };
-        Ok(vec![name.admit_record(view, StoreRecord { id: held.id, home: self.node })?])
+        Ok(vec![name.admit_record(view, StoreRecord { id: held.id, home: self.home })?])
     }
 
     /// Records whatever the adoptions have left.
@@ -250,7 +249,7 @@ impl StoreReport {
             kept.insert(held.id);
             let identity = held.identity.clone();
             let is_late = self.is_late(view, held);
-            let copy = StoreCopy { id: held.id, node: self.node, identity, state, is_late };
+            let copy = StoreCopy { id: held.id, home: self.home, identity, state, is_late };
             if view.get(&copy.key()) != Some(&copy) {
                 changes.push(copy.put(view));
             }
@@ -266,24 +265,20 @@ impl StoreReport {
         (changes, outcome)
     }
 
-    fn home(&self) -> StoreHome {
-        StoreHome::decode(self.node)
-    }
-
     fn judge(&self, view: &View, held: &HeldStore) -> Verdict {
         let owner = owner(view, held);
-        if let Some((name, _)) = owner.as_ref().filter(|(_, record)| record.home == self.node) {
+        if let Some((name, _)) = owner.as_ref().filter(|(_, record)| record.home == self.home) {
             return Verdict::Current(name.clone());
         }
         let is_known =
             |copy: &&StoreCopy| copy.id == held.id || held.earlier_ids.contains(&copy.id);
         let known = Vec::from_iter(StoreCopy::all(view).filter(is_known));
         let on_this_disk = |state: CopyState| {
-            known.iter().any(|copy| copy.state == state && self.may_be_disk_of(view, copy.node))
+            known.iter().any(|copy| copy.state == state && self.may_be_disk_of(view, copy.home))
         };
         // While a store has the ID, only the very copy that an administrator named is deleted.
         let is_named =
-            |copy: &&StoreCopy| copy.state == CopyState::Removed && copy.node == self.node;
+            |copy: &&StoreCopy| copy.state == CopyState::Removed && copy.home == self.home;
         if known.iter().any(is_named) || (owner.is_none() && on_this_disk(CopyState::Removed)) {
             return self.unnamed_data(view, held).map_or(Verdict::Delete, Verdict::AwaitName);
         }
@@ -310,7 +305,7 @@ impl StoreReport {
     /// The data that has replaced the directory, unless its home has shown it with a name.
     fn unnamed_data(&self, view: &View, held: &HeldStore) -> Option<StoreRecord> {
         let record = StoreName::parse(&held.identity.name).ok()?.awaited_data(view)?;
-        let own = (record.home == self.node).then_some(&self.stores);
+        let own = (record.home == self.home).then_some(&self.stores);
         let mut shown = own.or(self.probed.get(&record.home)).into_iter().flatten();
         (record.id != held.id && !shown.any(|it| it.is_named_data_of(record))).then_some(record)
     }
@@ -323,7 +318,7 @@ impl StoreReport {
         let ownership = name.ownership(view, &held.identity);
         let record = name.record(view);
         let has_twin = self.has_twin(held);
-        if name.node().is_some_and(|node| node != self.node) || ownership == Ownership::Other {
+        if name.node().is_some_and(|node| self.home != node) || ownership == Ownership::Other {
             return unclaimed;
         }
         if name.node().is_some() && record.is_none() && !has_twin {
@@ -345,8 +340,8 @@ impl StoreReport {
             Some(Presence::Lacks) | None => {}
         }
         let is_elsewhere = |copy: &&StoreCopy| {
-            let is_this_one = copy.id == held.id && self.had_disk_of(view, copy.node);
-            copy.state == CopyState::Unclaimed && copy.node != self.node && !is_this_one
+            let is_this_one = copy.id == held.id && self.had_disk_of(view, copy.home);
+            copy.state == CopyState::Unclaimed && copy.home != self.home && !is_this_one
         };
         let is_whole = held.is_complete && held.successor.is_none();
         // Without a restore, managers have forgotten no store, and so the claim is not credible.
@@ -357,7 +352,7 @@ impl StoreReport {
         if has_twin || !is_whole || !is_credible || name.copies(view).iter().any(is_elsewhere) {
             return unclaimed;
         }
-        let is_awaited = |node: &Node| node.id != self.node && !view.is_lost(node.id);
+        let is_awaited = |node: &Node| self.home != node.id && !view.is_lost(node.id);
         match StoreSurvey::pending(view).any(is_awaited) {
             true => Verdict::Undecided,
             false => Verdict::Adopt(name),
@@ -370,15 +365,15 @@ impl StoreReport {
 
     /// Whether the node had answered the last survey without this directory.
     fn is_late(&self, view: &View, held: &HeldStore) -> bool {
-        let known = view.get::<StoreCopy>(&StoreCopy::key_of(held.id, self.node));
-        self.home() != StoreHome::Group
-            && StoreSurvey::is_answered_by(view, self.node)
+        let known = view.get::<StoreCopy>(&StoreCopy::key_of(held.id, self.home));
+        self.home != StoreHome::Group
+            && StoreSurvey::is_answered_by(view, self.home)
             && known.is_none_or(|copy| copy.is_late)
     }
 
     /// Whether the policy of the store's tenant allows the reporting node.
     fn may_hold(&self, view: &View, name: &StoreName) -> bool {
-        let node = view.node(self.copy_of.unwrap_or(self.node));
+        let node = self.copy_of.or(self.home.node()).and_then(|node| view.node(node));
         let tenant = view.tenant_of_stack(name.stack());
         tenant.zip(node).is_none_or(|(tenant, node)| allows_node(tenant, node))
     }
@@ -390,11 +385,11 @@ impl StoreReport {
         record: StoreRecord,
         successor: Option<Id<StoreRecord>>,
     ) -> Presence {
-        let stores = match record.home() {
+        let stores = match record.home {
             StoreHome::Group if self.copy_of.is_some() => return Presence::Lost,
-            home if home == self.home() => &self.stores,
+            home if home == self.home => &self.stores,
             StoreHome::Group => return Presence::Holds,
-            StoreHome::Node(node) => match self.probed.get(&node) {
+            StoreHome::Node(node) => match self.probed.get(&record.home) {
                 Some(stores) => stores,
                 None if view.is_lost(node) => return Presence::Lost,
                 None => return Presence::Silent,
@@ -409,14 +404,14 @@ impl StoreReport {
     }
 
     /// Whether this node may have the data directory of `other`.
-    fn may_be_disk_of(&self, view: &View, other: Id<Node>) -> bool {
-        other == self.node
+    fn may_be_disk_of(&self, view: &View, other: StoreHome) -> bool {
+        other == self.home
             || StoreDisk::key_digest(view, other).is_none_or(|digest| self.has_key(digest))
     }
 
     /// Whether `other` is an identity that this node had before it rejoined.
-    fn had_disk_of(&self, view: &View, other: Id<Node>) -> bool {
-        view.is_lost(other)
+    fn had_disk_of(&self, view: &View, other: StoreHome) -> bool {
+        other.node().is_none_or(|node| view.is_lost(node))
             && StoreDisk::key_digest(view, other).is_some_and(|digest| self.has_key(digest))
     }
 
@@ -430,10 +425,10 @@ impl StoreReport {
         if held.successor.is_none() || StoreSurvey::current(view).is_none() {
             return false;
         }
-        let known = view.get::<StoreCopy>(&StoreCopy::key_of(held.id, self.node));
-        let is_old = !StoreSurvey::is_answered_by(view, self.node)
+        let known = view.get::<StoreCopy>(&StoreCopy::key_of(held.id, self.home));
+        let is_old = !StoreSurvey::is_answered_by(view, self.home)
             || known.is_some_and(|copy| !copy.is_late);
-        let is_awaited = StoreSurvey::pending(view).any(|node| node.id != self.node)
+        let is_awaited = StoreSurvey::pending(view).any(|node| self.home != node.id)
             || replication::is_survey_pending(view);
         // A copy in this very report has no record yet.
         is_old && (is_awaited || self.has_twin(held) || !name.copies(view).is_empty())
@@ -449,7 +444,7 @@ impl StoreReport {
     ) -> Option<Change> {
         let successor = held.successor?;
         let was_served = name.copies(view).iter().any(|copy| copy.id == successor.id);
-        let is_awaited = match successor.home() {
+        let is_awaited = match successor.home {
             StoreHome::Group => replication::is_survey_pending(view),
             StoreHome::Node(home) => StoreSurvey::pending(view).any(|node| node.id == home),
         };
@@ -458,7 +453,7 @@ impl StoreReport {
             return None;
         }
         outcome.resume.push(successor.id);
-        let record = StoreRecord { id: held.id, home: self.node };
+        let record = StoreRecord { id: held.id, home: self.home };
         Some(view.put_record(&name.to_string(), name.stack(), &record))
     }
 
@@ -493,10 +488,10 @@ impl StoreReport {
         kept: &'a BTreeSet<Id<StoreRecord>>,
     ) -> impl Iterator<Item = &'a StoreCopy> {
         StoreCopy::all(view).filter(move |copy| match copy.state {
-            _ if copy.node == self.node => !kept.contains(&copy.id),
+            _ if copy.home == self.home => !kept.contains(&copy.id),
             CopyState::Unclaimed if !copy.has_holder(view) => true,
             CopyState::Removed if kept.contains(&copy.id) => false,
-            _ => copy.home().node().is_some_and(|node| self.had_disk_of(view, node)),
+            _ => copy.home != StoreHome::Group && self.had_disk_of(view, copy.home),
         })
     }
 
@@ -504,17 +499,17 @@ impl StoreReport {
     fn update_disks(&self, view: &View) -> Vec<Change> {
         let survey = StoreSurvey::current(view).map_or(0, |survey| survey.number);
         let disk = StoreDisk { key_digests: self.key_digests.clone(), survey };
-        if StoreDisk::of(view, self.node) == Some(&disk) {
+        if StoreDisk::of(view, self.home) == Some(&disk) {
             return Vec::new();
         }
         let homes = view.all::<StoreRecord>().map(|(_, record)| record.home);
-        let used: BTreeSet<_> = homes.chain(StoreCopy::all(view).map(|copy| copy.node)).collect();
-        let is_unused = |node: Id<Node>| {
-            node != self.node && view.node(node).is_none() && !used.contains(&node)
+        let used: BTreeSet<_> = homes.chain(StoreCopy::all(view).map(|copy| copy.home)).collect();
+        let is_unused = |home: StoreHome| {
+            home != self.home && view.home_node(home).is_none() && !used.contains(&home)
         };
         let unused = view.all::<StoreDisk>().filter(|(key, _)| key.parse().is_ok_and(is_unused));
         let removals = unused.filter_map(|(key, _)| view.remove_record::<StoreDisk>(key));
-        removals.chain([view.put_record(&self.node.to_string(), "", &disk)]).collect()
+        removals.chain([view.put_record(&self.home.to_string(), "", &disk)]).collect()
     }
 }
 

@@ -30,7 +30,7 @@ impl Swarm {
     fn with_store() -> (Self, HeldStore) {
         let mut swarm = Self::new();
         let held = swarm.held(NAME);
-        let record = StoreRecord { id: held.id, home: swarm.node("n1") };
+        let record = StoreRecord { id: held.id, home: swarm.node("n1").into() };
         swarm.0.apply(vec![name().admit_put(&swarm.view(), record, None).unwrap()]);
         swarm.report("n1", "disk1", &[&held], &[]);
         (swarm, held)
@@ -62,10 +62,10 @@ impl Swarm {
         responding: &[(&str, &[&HeldStore])],
     ) -> ReportOutcome {
         let owned = |stores: &[&HeldStore]| Vec::from_iter(stores.iter().copied().cloned());
-        let mut report = StoreReport::new(self.node(host), disk.as_bytes(), owned(stores));
+        let mut report = StoreReport::new(self.node(host).into(), disk.as_bytes(), owned(stores));
         self.0.apply(report.admit_rejoin(&self.view()));
         let rivals = report.rivals(&self.view());
-        let probed = responding.iter().map(|(host, stores)| (self.node(host), owned(stores)));
+        let probed = responding.iter().map(|(host, stores)| (self.node(host).into(), owned(stores)));
         report.probed = probed.filter(|(node, _)| rivals.contains(node)).collect();
         for held in report.adoptions(&self.view()) {
             self.0.apply(report.admit_adoption(&self.view(), held).unwrap());
@@ -117,7 +117,7 @@ fn a_store_follows_its_disk_to_a_new_node_id_and_no_other_disk() {
 fn a_new_leader_does_not_wait_for_a_node_that_has_rejoined() {
     let mut swarm = Swarm::new();
     let held = swarm.held(NAME);
-    let record = StoreRecord { id: held.id, home: swarm.node("n1") };
+    let record = StoreRecord { id: held.id, home: swarm.node("n1").into() };
     swarm.0.apply(vec![name().admit_put(&swarm.view(), record, None).unwrap()]);
     let [first, second, third] = ["1", "2", "3"].map(|digit| digit.repeat(32));
     swarm.report("n1", &first, &[&held], &[]);
@@ -272,7 +272,7 @@ fn an_import_is_refused_if_its_store_node_or_owner_has_changed() {
 fn a_move_either_completes_or_is_cancelled_by_the_report_of_its_fence() {
     for is_report_first in [true, false] {
         let (mut swarm, mut held) = Swarm::with_store();
-        let to = StoreRecord { id: swarm.0.ids.next(), home: swarm.node("n2") };
+        let to = StoreRecord { id: swarm.0.ids.next(), home: swarm.node("n2").into() };
         let (_, version) = name().admit_move(&swarm.view(), to.home).unwrap();
         held.successor = Some(to);
         if is_report_first {
@@ -291,7 +291,7 @@ fn a_move_either_completes_or_is_cancelled_by_the_report_of_its_fence() {
 fn moved_data_is_kept_until_its_successor_has_the_stores_name() {
     // A report that was sent while the job ran shows no fence.
     let (mut swarm, old) = Swarm::with_store();
-    let to = StoreRecord { id: swarm.0.ids.next(), home: swarm.node("n2") };
+    let to = StoreRecord { id: swarm.0.ids.next(), home: swarm.node("n2").into() };
     let (_, version) = name().admit_move(&swarm.view(), to.home).unwrap();
     swarm.0.apply(name().admit_moved(&swarm.view(), version, to).unwrap());
     let waits = ReportOutcome { is_undecided: true, ..ReportOutcome::default() };
@@ -308,7 +308,7 @@ fn moved_data_is_kept_until_its_successor_has_the_stores_name() {
 fn a_restore_that_forgot_a_move_finds_the_new_home_and_does_not_lift_the_fence() {
     let (mut swarm, mut old) = Swarm::with_store();
     let new = swarm.held(NAME);
-    old.successor = Some(StoreRecord { id: new.id, home: swarm.node("n2") });
+    old.successor = Some(StoreRecord { id: new.id, home: swarm.node("n2").into() });
     swarm.0.run("node n3 gone");
     swarm.restore();
     assert_eq!(swarm.report("n1", "disk1", &[&old], &[]).resume, []);
@@ -321,7 +321,7 @@ fn a_fence_from_before_a_restore_is_lifted_only_if_no_node_has_the_store() {
     for has_moved_twice in [true, false] {
         let (mut swarm, mut old) = Swarm::with_store();
         let newest = swarm.held(NAME);
-        old.successor = Some(StoreRecord { id: swarm.0.ids.next(), home: swarm.node("n2") });
+        old.successor = Some(StoreRecord { id: swarm.0.ids.next(), home: swarm.node("n2").into() });
         swarm.restore();
         swarm.report("n2", "disk2", &[], &[]);
         assert_eq!(swarm.report("n1", "disk1", &[&old], &[]).resume, []);
@@ -336,7 +336,7 @@ fn a_fence_from_before_a_restore_is_lifted_only_if_no_node_has_the_store() {
 fn a_fence_from_before_a_restore_stays_if_the_store_has_returned_to_its_node() {
     let (mut swarm, mut old) = Swarm::with_store();
     let newest = swarm.held(NAME);
-    old.successor = Some(StoreRecord { id: swarm.0.ids.next(), home: swarm.node("n2") });
+    old.successor = Some(StoreRecord { id: swarm.0.ids.next(), home: swarm.node("n2").into() });
     swarm.restore();
     swarm.report("n2", "disk2", &[], &[]);
     swarm.report("n3", "disk3", &[], &[]);
@@ -405,7 +405,7 @@ fn a_scope_that_disagrees_with_a_service_or_with_data_is_refused() {
     swarm.declare("shop_a", per_node).unwrap();
     assert!(refusal(swarm.declare("shop_b", r#"{"default": {}}"#)).contains("different scopes"));
     assert!(refusal(name().admit_first_use(&swarm.view())).contains("shop_a"));
-    let imported = StoreRecord { id: swarm.held(NAME).id, home: swarm.node("n1") };
+    let imported = StoreRecord { id: swarm.held(NAME).id, home: swarm.node("n1").into() };
     assert!(refusal(name().admit_put(&swarm.view(), imported, None).map(drop)).contains("shop_a"));
 
     let held = swarm.held(&format!("{NAME}@{}", swarm.node("n2")));
@@ -424,8 +424,8 @@ fn a_home_outside_the_tenants_policy_is_flagged_and_can_be_left() {
     let view = swarm.view();
     let warnings = name().warnings(&view, name().find(&view).unwrap());
     assert!(warnings[0].contains("skep store move shop/default"), "{warnings:?}");
-    assert!(name().admit_move(&view, swarm.node("n2")).is_ok());
-    assert!(name().admit_move(&view, swarm.node("n3")).is_err());
+    assert!(name().admit_move(&view, swarm.node("n2").into()).is_ok());
+    assert!(name().admit_move(&view, swarm.node("n3").into()).is_err());
 }
 
 #[test]
@@ -461,7 +461,7 @@ fn a_report_is_bounded() {
     ] {
         let others = (0..unlisted).map(|_| HeldStore { id: swarm.0.ids.next(), ..held.clone() });
         let stores = others.chain([held.clone()]).collect();
-        let checked = StoreReport::new(swarm.node("n1"), b"", stores).check_limits(&swarm.view());
+        let checked = StoreReport::new(swarm.node("n1").into(), b"", stores).check_limits(&swarm.view());
         assert_eq!(checked.err().map(|error| error.message).as_deref(), error);
     }
 }

@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Id, IdGen, Node, Service, Task, TaskCause, TaskState, Time};
+use skep_api::{Id, IdGen, Node, Service, Task, TaskCause, TaskState, Time, TaskError};
 
 use super::quota::{QuotaUse, add, check_growth, task_cost};
 use crate::query::tasks::may_run;
@@ -80,7 +80,7 @@ pub(crate) fn record_owners(view: &View, changes: &mut [Change]) {
 
 /// Whether [`Budget::charge`] refused a task for a quota.
 pub(crate) fn waits_for_quota(task: &Task) -> bool {
-    task.status.state == TaskState::New && task.status.cause() == Some(TaskCause::Quota)
+    task.status.state == TaskState::New && task.status.cause == Some(TaskCause::Quota)
 }
 
 /// What the live tasks of each tenant hold during one pass. It is counted on first use.
@@ -89,13 +89,13 @@ pub(crate) struct Budget<'a>(Option<BTreeMap<&'a str, QuotaUse>>);
 
 impl<'a> Budget<'a> {
     /// Charges a new task to its tenant, if it has one, or says why it must wait.
-    pub(crate) fn charge(&mut self, view: &'a View, task: &Task) -> Result<(), String> {
+    pub(crate) fn charge(&mut self, view: &'a View, task: &Task) -> Result<(), TaskError> {
         let Some(tenant) = view.tenant(&task.meta.stack) else { return Ok(()) };
-        check_runnable(view, tenant, task)?;
+        check_runnable(view, tenant, task).map_err(|why| TaskError::new(why, None))?;
         let used = self.0.get_or_insert_with(|| held(view)).entry(&tenant.name).or_default();
         let mut wanted = used.clone();
         add(&mut wanted, view.spec_of(task).into_iter().flat_map(|spec| task_cost(spec)));
-        check_growth(tenant, used, &wanted).map_err(|error| error.message)?;
+        check_growth(tenant, used, &wanted).map_err(|it| TaskError::new(it.message, TaskCause::Quota))?;
         *used = wanted;
         Ok(())
     }

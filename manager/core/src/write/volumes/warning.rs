@@ -107,7 +107,7 @@ impl View {
 
 /// Whether the scheduler keeps `task` pending for the node that has its volumes.
 pub(crate) fn waits_for_volume(task: &Task) -> bool {
-    task.node.is_none() && task.status.cause() == Some(TaskCause::Volume)
+    task.node.is_none() && task.status.cause == Some(TaskCause::Volume)
 }
 
 /// The change that stores a warning about `task`.

@@ -247,6 +247,7 @@ impl Restart {
             delay: delay.transpose()?.unwrap_or(default.delay),
             max_attempts: self.max_attempts.unwrap_or_default(),
             window: window.transpose()?.unwrap_or_default(),
+..default
         })
     }
 }
@@ -401,6 +402,8 @@ impl Port {
             }
         };
         let (target, published) = (self.target_port, self.published_port);
-        Ok(PortConfig { name: self.name, protocol, target, published, mode })
+        let split = self.name.rsplit_once('@').and_then(|(name, at)| Some((name, at.parse().ok()?)));
+        let (name, host_ip) = split.map_or((&*self.name, None), |(name, at)| (name, Some(at)));
+        Ok(PortConfig { name: name.to_owned(), protocol, target, published, mode, host_ip })
     }
 }

@@ -35,7 +35,7 @@ impl WantedSet {
         let (own, wanted) = (seen(id)?, self.wanted(id, date));
         let (Wanted::Listed(assigned), Some(slot)) = (wanted, self.slot_of(id)) else {
             let next = step(wanted, own, now);
-            return Some(match (next, own.status.verdict()) {
+            return Some(match (next, own.status.verdict) {
                 // Managers have withdrawn the grant, but still wait for the verdict.
                 (Step::Wait(None), Some(Verdict::Unconfirmed))
                     if own.state_here() == TaskState::Running && own.run == Run::Running =>
@@ -48,7 +48,7 @@ impl WantedSet {
         let task = slot.directed(assigned);
         let original = self.original_of(id);
         let monitor = self.slot_grant(id).and_then(|it| Some((it.version, it.monitor?)));
-        let is_unconfirmed = own.status.verdict() == Some(Verdict::Unconfirmed);
+        let is_unconfirmed = own.status.verdict == Some(Verdict::Unconfirmed);
         let next = if let Some(original) = original {
             stand_in(&task, own, seen(original), now)
         } else if is_unconfirmed || (monitor.is_some() && own.status.state < TaskState::Running) {
@@ -57,7 +57,7 @@ impl WantedSet {
             let restart = restart_by_policy(&task, own, now);
             let restart = restart.filter(|_| own.contact == Contact::CutOff);
             let next = restart.unwrap_or_else(|| step(Wanted::Listed(&task), own, now));
-            with_verdict(next, |_| own.status.verdict())
+            with_verdict(next, |_| own.status.verdict)
         };
         let may_overlap = assigned.desired == TaskState::Running
             && self.grants.get(&id).is_some_and(|it| it.devices.is_empty());
@@ -134,7 +134,7 @@ fn stand_in(task: &Assignment, seen: &Observed, original: Option<&Observed>, now
         }
         // It was chosen again while it stopped.
         Run::Stopped(_) => Step::Hold(seen.status.clone()),
-        Run::Refused { why, .. } if seen.status.err != *why => {
+        Run::Refused { why, .. } if seen.status.err != why.text => {
             Step::Report(seen.troubled(seen.status.state, why, now))
         }
         Run::Refused { at, .. } => match at.after(STAND_IN_RETRY) {

@@ -28,7 +28,7 @@ fn task(version: u64, desired: TaskState) -> Owned {
         grant: Grant { image: version.to_string(), ..Grant::default() },
         ports: Vec::new(),
         registry_auth: None,
-        restart: Some(RestartPolicy::default().without_backoff()),
+        restart: Some(RestartPolicy { has_fixed_delay: true, ..RestartPolicy::default() }),
         kill: None,
     };
     (task, grant)
@@ -134,7 +134,7 @@ impl Device {
 
     fn reported(&self, version: u128) -> (TaskState, Option<Verdict>) {
         let status = &self.seen[&Id::from_u128(version)].status;
-        (status.state, status.verdict())
+        (status.state, status.verdict)
     }
 }
 

@@ -264,6 +264,6 @@ async fn a_version_is_rolled_back_after_three_resets_in_a_row() {
         swarm = start(root);
     }
     let status = swarm.reaches(1, TaskState::Failed).await;
-    assert_eq!((status.verdict(), swarm.runs()), (Some(skep_api::Verdict::RolledBack), 0));
+    assert_eq!((status.verdict, swarm.runs()), (Some(skep_api::Verdict::RolledBack), 0));
     assert!(status.err.contains("reset 3 times"), "{}", status.err);
 }

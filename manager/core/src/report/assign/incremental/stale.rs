@@ -90,7 +90,7 @@ impl Stale {
             return stale;
         }
         let homes: BTreeSet<_> =
-            StoreName::all_shared(view).map(|(_, record)| record.home).collect();
+            StoreName::all_shared(view).filter_map(|(_, record)| record.home.node()).collect();
         let members: BTreeSet<_> = crate::write::replication::members(view).collect();
         for node in nodes.iter().filter_map(|[old, new]| old.or(*new)) {
             stale.nodes.insert(node.id);
@@ -198,7 +198,7 @@ mod tests {
         let job = view.service_named("job").unwrap().id;
         // Every node is the home of a store, but the job can open none of them.
         for node in view.nodes() {
-            let record = StoreRecord { id: swarm.ids.next(), home: node.id };
+            let record = StoreRecord { id: swarm.ids.next(), home: node.id.into() };
             let name = format!("service:web/{}", node.description.hostname);
             swarm.apply(vec![view.put_record(&name, "", &record)]);
         }
@@ -223,7 +223,7 @@ mod tests {
         let mut swarm = cluster("node n1");
         let empty = swarm.view();
         let home = empty.find_node("n1").unwrap().id;
-        let store = StoreRecord { id: Id::from_u128(1), home };
+        let store = StoreRecord { id: Id::from_u128(1), home: skep_api::StoreHome::Node(home) };
         // Everything, the swarm's part, and each node's own part.
         for (put, expected) in [
             (empty.put_record("swarm", "", &SwarmSettings::default()), [true, false, true]),

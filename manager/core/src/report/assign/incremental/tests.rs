@@ -62,12 +62,12 @@ fn play(swarm: &mut Cluster, line: &str) {
             Change::Update(Object::Node(node))
         }),
         ["store", service, home] => view.find_node(home).ok().map(|home| {
-            let record = StoreRecord { id: swarm.ids.next(), home: home.id };
+            let record = StoreRecord { id: swarm.ids.next(), home: home.id.into() };
             view.put_record(&format!("service:{service}/default"), "", &record)
         }),
         ["bind", name] => view.service_named(name).and_then(|service| {
             let mut spec = service.spec.as_ref().clone();
-            spec.endpoint.ports.first_mut()?.name = "@127.0.0.1".to_owned();
+            spec.endpoint.ports.first_mut()?.host_ip = Some([127, 0, 0, 1].into());
             let write = crate::ServiceWrite::Spec(Box::new(spec));
             crate::admit_update_service(&view, service.id, service.meta.version, write).ok()?.pop()
         }),

@@ -22,7 +22,7 @@ fn report(swarm: &mut Cluster, from: &str, faults: &NodeFaults) {
 
 /// Gives the service `web` a store on `home`.
 fn add_store(swarm: &mut Cluster, home: &str) -> Id<StoreRecord> {
-    let record = StoreRecord { id: swarm.ids.next(), home: node(swarm, home) };
+    let record = StoreRecord { id: swarm.ids.next(), home: node(swarm, home).into() };
     swarm.apply(vec![swarm.view().put_record("service:web/default", "", &record)]);
     record.id
 }
@@ -45,11 +45,11 @@ fn scan(swarm: &mut Cluster, watch: &mut Watch) -> Vec<String> {
 #[test]
 fn a_port_is_one_problem_for_all_tasks_and_throttling_is_none() {
     for (error, expected) in [
-        ("port 8080 is in use", &["port-closed web"][..]),
-        ("the published port leads to port 80, but it listens on 81", &["port-closed web"]),
-        ("throttled by its log rate limit", &[]),
+        ("\"port 8080 is in use\" 8080", &["port-closed web"][..]),
+        ("\"it listens on 81\" wrong-target", &["port-closed web"]),
+        ("\"throttled by its log rate limit\"", &[]),
     ] {
-        let states = format!("state web.1 running \"{error}\"\nstate web.2 running \"{error}\"");
+        let states = format!("state web.1 running {error}\nstate web.2 running {error}");
         assert_eq!(shown(&current(&format!("svc web replicas=2\nrun\n{states}"))), expected);
     }
 }
@@ -121,6 +121,7 @@ fn an_unreachable_node_is_a_problem_unless_its_traffic_is_relayed() {
         let mut swarm = current(&format!("node n1 {state}"));
         let mut node = swarm.view().find_node("n1").unwrap().clone();
         node.status.message = format!("mesh address [::1]:1 is unreachable: {cause}");
+node.status.is_relayed = cause == relayed;
         swarm.apply(vec![Change::Update(Object::Node(node))]);
         assert_eq!(shown(&swarm), expected, "{state} {cause}");
     }

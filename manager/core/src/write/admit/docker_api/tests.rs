@@ -108,7 +108,7 @@ fn a_stack_has_either_the_option_or_a_writer_of_its_own() {
         ("shop", Role::Operator, Digest([3; 32]), true),
     ] {
         let (view, name) = (swarm.view(), stack.to_owned());
-        let spec = AccessSpec { stack: Some(name.clone()), name, role, proof, expires_at: None };
+        let spec = AccessSpec { stack: Some(name.clone()), name, role, templates: Vec::new(), proof, expires_at: None };
         let changes = admit_create_access(&view, spec, swarm.now, &mut swarm.ids).unwrap().changes;
         let result = admit_docker_api(&view, Role::Admin, &changes).map(|()| swarm.apply(changes));
         assert_eq!(result.is_ok(), expected, "{stack}, {role}");

@@ -15,7 +15,7 @@ fn swarm(script: &str) -> Cluster {
         let description = &mut node.description;
         description.advertise(&["wasip2"], &["command", "http"], &[]);
         if description.hostname == "off" {
-            description.add_capability(capability::NO_EXEC);
+            description.capabilities.insert(capability::NO_EXEC.to_owned());
         }
         Change::Update(Object::Node(node))
     });

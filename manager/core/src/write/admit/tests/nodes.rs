@@ -201,7 +201,7 @@ fn a_worker_only_node_is_not_promoted_and_can_be_demoted_outside_raft() {
     let mut cluster = managers(1);
     let mut node = named(&cluster, "w");
     node.description.advertise(&["wasip2"], &[], &[]);
-    node.description.add_capability(skep_api::capability::WORKER_ONLY);
+    node.description.capabilities.insert(skep_api::capability::WORKER_ONLY.to_owned());
     let text = format!("node {} runs the worker-only build and can't be promoted", node.id);
     cluster.apply(vec![Change::Update(Object::Node(node))]);
     assert_eq!(other_role(&cluster, "w", &[1]).expect_err("refused").message, text);

@@ -138,7 +138,7 @@ fn a_health_check_may_be_a_command_for_every_kind_of_task() {
         let test = ["CMD"].iter().chain(words).map(|word| (*word).to_owned()).collect();
         spec.task.component.healthcheck = Some(Healthcheck { test, ..Healthcheck::default() });
         service.spec = std::sync::Arc::new(spec);
-        service.workload = Some(Workload { kind, platform: "wasip2".to_owned(), needs: vec![] });
+        service.workload = Some(Workload::new(kind, "wasip2"));
         admit_workload(&service).err().map(|error| error.message)
     };
     assert_eq!(refused(WorkloadKind::Command, &["check"]), None);

@@ -1,7 +1,7 @@
 //! Workers without a compiler, after the managers have moved to another wasmtime version.
 
 use skep_api::TaskState::{Pending, Running};
-use skep_api::UpdateState;
+use skep_api::{NodeEngine, UpdateState};
 
 use crate::tests::{Cluster, cluster};
 use crate::{Change, Object, explain_task};
@@ -12,7 +12,7 @@ const NEW: &str = "wasmtime-48.0.12-2a-x86_64";
 fn set_engine(swarm: &mut Cluster, name: &str, engine: &str, compiles_for: &[&str]) {
     let view = swarm.view();
     let mut node = view.nodes().find(|node| node.description.hostname == name).unwrap().clone();
-    node.description.set_engine(engine.to_owned(), compiles_for);
+    node.description.engine = NodeEngine::new(engine, compiles_for, &[]);
     swarm.apply(vec![Change::Update(Object::Node(node))]);
 }
 
@@ -107,7 +107,7 @@ fn a_new_image_reaches_the_worker_if_a_manager_keeps_a_compiler_for_its_engine()
         set_engine(&mut swarm, "w1", engine, &[]);
         swarm.run("svc other image=other@2\nrun");
         let mut manager = swarm.view().nodes().find(|node| node.seat.is_some()).unwrap().clone();
-        manager.description.set_kept_compilers(&[format!("{OLD}+v2")]);
+        manager.description.engine = NodeEngine::new(NEW, &["x86_64"], &[format!("{OLD}+v2")]);
         swarm.apply(vec![Change::Update(Object::Node(manager))]);
         swarm.run("run");
         assert_eq!(swarm.find("other.1").status.state, state, "{engine}");

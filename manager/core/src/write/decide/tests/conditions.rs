@@ -8,7 +8,7 @@ use crate::{Change, Object};
 
 pub(super) fn set_conditions(swarm: &mut Cluster, name: &str, conditions: &[NodeCondition]) {
     let mut node = swarm.view().find_node(name).unwrap().clone();
-    node.description.set_conditions(conditions);
+    node.description.conditions = conditions.iter().copied().collect();
     swarm.apply(vec![Change::Update(Object::Node(node))]);
 }
 

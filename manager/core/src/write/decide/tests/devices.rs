@@ -15,8 +15,8 @@ fn swarm(script: &str) -> Cluster {
         swarm.run(line);
         if let Some(name) = line.strip_prefix("node ").filter(|_| !ports.is_empty()) {
             let mut node = swarm.view().find_node(name).unwrap().clone();
-            let ports = ports.split(',').map(|port| port.split('|').collect());
-            node.description.offer_serial_ports(&Vec::from_iter(ports));
+            let ports = ports.split(',').map(|port| port.split('|').map(str::to_owned).collect());
+            node.description.devices = ports.collect();
             swarm.apply(vec![Change::Update(Object::Node(node))]);
         }
     }
@@ -70,7 +70,7 @@ fn a_task_that_waits_for_a_bus_device_names_no_serial_port() {
         let waits =
             "second no suitable node (insufficient resources on 1 node; device already in use)";
         assert_eq!(wanted(&swarm), ["first n1", waits]);
-        assert!(swarm.view().tasks().any(|it| it.status.cause() == Some(TaskCause::Occupied)));
+        assert!(swarm.view().tasks().any(|it| it.status.cause == Some(TaskCause::Occupied)));
     }
 }
 

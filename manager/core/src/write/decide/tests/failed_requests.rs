@@ -29,7 +29,7 @@ impl Staged {
         swarm.run("update web image=web:2\nrun");
         let mut web = swarm.view().service_named("web").unwrap().clone();
         web.workload =
-            Some(Workload { kind: WorkloadKind::Http, platform: String::new(), needs: Vec::new() });
+            Some(Workload::new(WorkloadKind::Http, ""));
         swarm.apply(vec![Change::Update(Object::Service(web))]);
         Self { swarm, tally: RequestTally::default(), unanswered: 0 }
     }

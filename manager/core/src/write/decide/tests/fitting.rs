@@ -34,12 +34,12 @@ fn describe_nodes(cluster: &mut Cluster, platform: &str, nodes: &[(&str, &[&str]
     let view = cluster.view();
     let web = view.service_named("web").expect("web").clone();
     let workload =
-        Workload { kind: WorkloadKind::Command, platform: platform.to_owned(), needs: vec![] };
+        Workload::new(WorkloadKind::Command, platform);
     let mut changes =
         vec![Change::Update(Object::Service(Service { workload: Some(workload), ..web }))];
     for (name, platforms) in nodes {
         let mut node = view.find_node(name).expect(name).clone();
-        node.description.platforms = platforms.iter().map(|&one| one.to_owned()).collect();
+        node.description.advertise(platforms, &["command"], &[]);
         changes.push(Change::Update(Object::Node(node)));
     }
     drop(view);

@@ -21,7 +21,7 @@ fn state(swarm: &Cluster) -> Option<UpdateState> {
 
 /// Sets what the managers know of the service's image.
 fn describe(swarm: &mut Cluster, kind: Option<WorkloadKind>) {
-    let workload = kind.map(|kind| Workload { kind, platform: String::new(), needs: Vec::new() });
+    let workload = kind.map(|kind| Workload::new(kind, ""));
     let service = Service { workload, ..web(swarm) };
     swarm.apply(vec![Change::Update(Object::Service(service))]);
 }

@@ -60,6 +60,7 @@ fn a_failed_migration_restores_the_spec_and_touches_no_task() {
         let view = swarm.view();
         let status = view.service_named("web").unwrap().update_status.as_ref().unwrap();
         assert_eq!(status.message, "update rolled back because the migration migrate failed");
+        assert_eq!(status.failed_migration.as_deref(), Some("migrate"));
     }
 }
 

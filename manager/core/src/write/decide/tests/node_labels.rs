@@ -93,7 +93,7 @@ fn a_config_that_reads_the_whole_map_follows_every_label() {
     let admitted = admit_create_config(&swarm.view(), spec, &mut swarm.ids).unwrap();
     swarm.apply(admitted.changes);
     swarm.run("svc c mode=global config=all\nrun\nnode a label.more=1\nrun");
-    let count = |task| swarm.find(task).frozen_labels().unwrap().values.len();
+    let count = |task| swarm.find(task).node_labels.as_ref().unwrap().values.len();
     assert_eq!(["c.a/a", "c.a", "c.b"].map(count), [1, 2, 1]);
 }
 

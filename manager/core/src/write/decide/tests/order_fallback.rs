@@ -9,8 +9,7 @@ use crate::{Change, Object};
 fn updating(script: &str, update: &str) -> Cluster {
     let mut cluster = cluster(script);
     let mut web = cluster.view().service_named("web").expect("web").clone();
-    let (platform, needs) = Default::default();
-    web.workload = Some(Workload { kind: WorkloadKind::Http, platform, needs });
+    web.workload = Some(Workload::new(WorkloadKind::Http, ""));
     cluster.apply(vec![Change::Update(Object::Service(web))]);
     cluster.run(&format!("run\nupdate web image=web:2 {update}\ndecide"));
     cluster
@@ -49,28 +48,27 @@ fn the_old_task_keeps_serving_otherwise() {
     }
 }
 
-const NO_QUOTA: &str = "task: out of memory: the tenant's memory quota of 256 MiB is exhausted";
+const NO_QUOTA: &str = "tenant-memory";
 
 #[test]
 fn only_an_update_that_rolls_back_stops_the_old_task_for_memory_that_both_share() {
-    let node_is_full = "task: out of memory (limit 1 GiB for all tasks of this node together)";
-    for (update, error, expected) in [
+    for (update, cause, expected) in [
         ("update.action=rollback", NO_QUOTA, TaskState::Shutdown),
-        ("update.action=rollback", node_is_full, TaskState::Shutdown),
-        ("update.action=rollback", "task: out of memory (limit 64 MiB)", TaskState::Running),
-        ("update.action=rollback", "task: non-zero exit (1)", TaskState::Running),
+        ("update.action=rollback", "node-memory", TaskState::Shutdown),
+        ("update.action=rollback", "own-memory", TaskState::Running),
+        ("update.action=rollback", "", TaskState::Running),
         ("update.action=rollback update.order=start-first", NO_QUOTA, TaskState::Running),
         ("update.action=pause", NO_QUOTA, TaskState::Running),
     ] {
         let mut cluster = updating("node n1\nsvc web", update);
-        cluster.run(&format!("state web.1 failed \"{error}\"\ndecide"));
-        assert_eq!(cluster.find("web.1/a").desired, expected, "{update}: {error}");
+        cluster.run(&format!("state web.1 failed \"boom\" {cause}\ndecide"));
+        assert_eq!(cluster.find("web.1/a").desired, expected, "{update}: {cause}");
     }
 }
 
 #[test]
 fn the_old_version_returns_only_if_the_new_one_does_not_fit_alone_either() {
-    let fail = format!("state web.1 failed \"{NO_QUOTA}\"\ndecide");
+    let fail = format!("state web.1 failed \"boom\" {NO_QUOTA}\ndecide");
     for (alone, expected) in
         [("decide", UpdateState::Completed), (fail.as_str(), UpdateState::RollbackCompleted)]
     {

@@ -308,8 +308,7 @@ fn reasons_are_reported_as_they_are_once_everything_is_placed() {
 fn with_platform(script: &str, platform: &str) -> Cluster {
     let mut cluster = cluster(script);
     let mut service = cluster.view().service_named("web").expect("web").clone();
-    let platform = platform.to_owned();
-    service.workload = Some(Workload { kind: WorkloadKind::Command, platform, needs: vec![] });
+    service.workload = Some(Workload::new(WorkloadKind::Command, platform));
     cluster.apply(vec![Change::Update(Object::Service(service))]);
     cluster
 }
@@ -317,7 +316,7 @@ fn with_platform(script: &str, platform: &str) -> Cluster {
 /// Sets a node's platform and compiled images.
 fn describe(cluster: &mut Cluster, node: &str, platform: &str, compiled: &[&str]) {
     let mut node = cluster.view().find_node(node).expect(node).clone();
-    node.description.platforms = [platform.to_owned()].into();
+    node.description.advertise(&[platform], &["command"], &[]);
     node.description.compiled =
         compiled.iter().map(|digest| digest.parse().expect("a digest")).collect();
     cluster.apply(vec![Change::Update(Object::Node(node))]);

@@ -88,7 +88,7 @@ fn serving(kind: WorkloadKind) -> Cluster {
     let mut swarm = cluster("node n1\nsvc web update.order=start-first\nrun");
     let view = swarm.view();
     let mut service = view.service_named("web").unwrap().clone();
-    service.workload = Some(Workload { kind, platform: String::new(), needs: Vec::new() });
+    service.workload = Some(Workload::new(kind, ""));
     let mut node = view.find_node("n1").unwrap().clone();
     node.description.advertise(&["wasip2"], &[], &[]);
     swarm.apply(vec![Change::Update(Object::Service(service)), Change::Update(Object::Node(node))]);

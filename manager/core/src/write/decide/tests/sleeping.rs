@@ -212,8 +212,7 @@ fn a_service_grows_with_its_clients_and_shrinks_slowly_if_it_answers_http() {
         if is_http {
             let mut service = swarm.view().service_named("web").expect("there").clone();
             let kind = skep_api::WorkloadKind::Http;
-            let (platform, needs) = ("wasip2".to_owned(), Vec::new());
-            service.workload = Some(skep_api::Workload { kind, platform, needs });
+            service.workload = Some(skep_api::Workload::new(kind, "wasip2"));
             swarm.apply(vec![Change::Update(crate::Object::Service(service))]);
         }
         let tasks = [10, 11, 12, 40, 99].map(|open| used(&mut swarm, "web", open));

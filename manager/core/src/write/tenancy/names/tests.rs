@@ -70,7 +70,7 @@ fn admit(swarm: &mut Cluster, words: &[&str], warnings: &mut Vec<String>) -> Res
         }
         ["image", name] => admit_put_image(&view, name, image(), ids)?,
         ["store", stack] => {
-            let record = StoreRecord { id: Id::from_u128(1), home: Id::from_u128(2) };
+            let record = StoreRecord { id: Id::from_u128(1), home: skep_api::StoreHome::Node(Id::from_u128(2)) };
             vec![view.put_record(&format!("{stack}/default"), stack, &record)]
         }
         ["access", stack] => {
@@ -78,7 +78,7 @@ fn admit(swarm: &mut Cluster, words: &[&str], warnings: &mut Vec<String>) -> Res
                 name: "ci".into(),
                 role: Role::Operator,
                 stack: Some(stack.into()),
-                proof: Digest([1; 32]),
+                templates: Vec::new(), proof: Digest([1; 32]),
                 expires_at: None,
             };
             admit_create_access(&view, spec, swarm.now, ids)?.changes

@@ -60,7 +60,7 @@ fn a_withdrawn_directory_stops_the_tasks_that_mount_it() {
 fn a_serial_port_needs_a_policy_entry_for_as_long_as_it_is_used() {
     let mut swarm = swarm("");
     let mut node = swarm.view().find_node("n1").unwrap().clone();
-    node.description.offer_serial_ports(&[vec!["/a"]]);
+    node.description.devices = vec![vec!["/a".to_owned()]];
     swarm.apply(vec![Change::Update(crate::Object::Node(node))]);
     let service = "ann_meter label=skep.devices:/a";
     let refused = create(&mut swarm, "ann", service).unwrap_err().message;
