@@ -1,6 +1,6 @@
 //! The ways of invoking a component, as far as they are known without running it.
 //!
-//! [`WorkloadKind`] is stored and sent to released nodes, so it keeps its two variants. It says only
+//! [`WorkloadKind`] is stored, so it keeps its two variants. It says only
 //! how the swarm reaches a task. A further trigger is a variant of [`TriggerKind`] that maps to one of
 //! the two, and an [`App`](crate::App) says which of its components the trigger invokes.
 //!

@@ -186,7 +186,8 @@ pub struct NodeExtension {
     /// The services on the node's networks that tasks reach only on their own node.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub local_services: BTreeSet<crate::Id<crate::Service>>,
-    /// Whether grants tell a read-only service by [`GrantExtension::layer_mib`]. Those cached by 0.5.0 do not.
+    /// Whether grants tell a read-only service by [`GrantExtension::layer_mib`]. Those in a cache
+    /// of 0.5.0 do not.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allows_layers: bool,
     /// The pinned image of the shell, which the node fetches when a task first needs it.

@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! node n1 drain label.storage=raid     a node; again: it changes (`memory=1g`, `cpu=2`, `tasks=9`, `generic=gpu:2`,
-//!                                      `generic=gpu:a,b`, `lowest-port=1024`; `manager`, `worker`; `seated`; `old`, `upgraded`)
+//!                                      `generic=gpu:a,b`, `lowest-port=1024`; `manager`, `worker`; `seated`;
+//!                                      `old`, `upgraded`)
 //! svc web replicas=2 port=80:8080      a service, by way of admission
 //! svc web mode=global                  ... `mode=global-job`, `mode=job:2/5`: two at once, five in all
 //! update web image=web:2               the service with these things changed

@@ -50,7 +50,6 @@ mod tests {
 
     #[test]
     fn a_bad_template_is_refused_without_quoting_a_secret() {
-        let view = crate::Store::new().view();
         let check = |driver: &str, content| {
             let labels = [(TEMPLATE_DRIVER_LABEL.to_owned(), driver.to_owned())].into();
             check_new(&labels, "conf", content).map_err(|error| error.message)

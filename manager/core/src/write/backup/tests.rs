@@ -224,7 +224,6 @@ fn a_node_backs_up_no_volume_of_a_service_that_could_not_run_there() {
     let unmounted = with_volume(&mut swarm, &["db"], "data", "other");
     assert!(admit(&swarm.view(), &unmounted).unwrap_err().message.contains("no volume `other`"));
     let changes = with_volume(&mut swarm, &["db", "constraint=node.hostname!=n2"], "data", "data");
-    assert!(admit(&cluster("node n1").view(), &changes).unwrap_err().message.contains("level 6"));
     swarm.apply(changes);
     for (host, held, count) in [("n1", "data", 1), ("n2", "data", 0), ("n3", "other", 1)] {
         hold_volume(&mut swarm, host, held);

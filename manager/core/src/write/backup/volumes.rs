@@ -210,11 +210,6 @@ mod tests {
     use crate::write::backup::restore::volumes::check_destination;
     use crate::{admit_create_service, admit_volume_report};
 
-    fn swarm(nodes: &str) -> Cluster {
-        let mut swarm = cluster(nodes);
-        swarm
-    }
-
     fn report(swarm: &mut Cluster, volumes: Vec<ReportedVolume>) {
         let (view, report) = (swarm.view(), VolumeReport::new(volumes, Vec::new()));
         swarm.apply(admit_volume_report(&view, view.find_node("n1").unwrap().id, &report).unwrap());
@@ -228,7 +223,7 @@ mod tests {
 
     #[test]
     fn every_named_volume_is_backed_up_unless_it_or_its_node_opts_out() {
-        let mut swarm = swarm("node n1");
+        let mut swarm = cluster("node n1");
         swarm.run("svc a volume=plain volume=part{{.Task.Slot}} volume=of-{{.Node.Hostname}}");
         swarm.run("svc b volume=listed label=skep.backup_volumes:listed");
         let mut spec = service_spec("c", &["volume=cache{{.Task.Slot}}"]);
@@ -268,7 +263,7 @@ mod tests {
 
     #[test]
     fn a_restore_is_refused_a_node_on_which_the_tasks_would_not_find_the_volume() {
-        let swarm = swarm("node n1\nnode n2 down\nnode n3 drain");
+        let swarm = cluster("node n1\nnode n2 down\nnode n3 drain");
         let view = swarm.view();
         let id = |host: &str| view.find_node(host).unwrap().id;
         for (words, to, origin, is_accepted) in [

@@ -257,7 +257,7 @@ impl<'a> Affinity<'a> {
             });
         let view = self.view;
         let could_move =
-            |node: &Id<Node>| &&is_supported(view, *node) && is_supported(view, home.node);
+            |node: &Id<Node>| is_supported(view, *node) && is_supported(view, home.node);
         let before =
             home.left.first().filter(|it| undoes_move && !home.is_binding && !could_move(it));
         before.copied().into_iter().chain([home.node])

@@ -11,8 +11,6 @@ mod tests;
 mod update;
 mod visitor;
 
-use skep_api::Result;
-
 pub use self::deletion::{Deletion, admit_stack_expiry};
 pub use self::invitation::{VISITOR_NAME_BYTES_MAX, VISITOR_NAME_RULE, check_visitor_name};
 pub use self::loan::balance::{ApiFormat, Balance};

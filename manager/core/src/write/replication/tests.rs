@@ -29,7 +29,7 @@ fn three_managers() -> Cluster {
 fn run(swarm: &mut Cluster, script: &str) {
     swarm.run(script);
     let view = swarm.view();
-    for node in view.nodes().filter(|node| !node.description.hostname.starts_with("old")) {
+    for node in view.nodes() {
         let mut node = node.clone();
         node.description.level = FEATURE_LEVEL;
         node.description.advertise(&["wasip2"], &[], &[]);
@@ -438,9 +438,9 @@ fn a_rebuild_keeps_a_group_of_which_a_worker_has_a_copy() {
 }
 
 #[test]
-fn members_get_the_stores_clients_the_members_and_older_nodes_the_leader() {
+fn members_get_the_stores_and_clients_the_members() {
     let mut swarm = replicating();
-    run(&mut swarm, "node old\ntask shop_web.1 running w\ntask shop_web.2 running old");
+    run(&mut swarm, "task shop_web.1 running w");
     let view = swarm.view();
     let table = |node: &str| -> StoreTable {
         let mut items = crate::write::stores::assignments(&view, id(&swarm, node)).into_iter();
@@ -450,18 +450,14 @@ fn members_get_the_stores_clients_the_members_and_older_nodes_the_leader() {
         });
         table.unwrap()
     };
-    let (record, task) = (name().find(&view).unwrap(), swarm.find("shop_web.1"));
+    let record = name().find(&view).unwrap();
     let member = table("b");
     let clients = &member.group.as_ref().unwrap().stores.hosted[&record.id].clients;
-    assert_eq!(*clients, [id(&swarm, "w"), id(&swarm, "old")].into());
+    assert_eq!(*clients, [id(&swarm, "w")].into());
     assert!(member.hosted.is_empty());
     let client = table("w").group.unwrap();
     assert_eq!((client.group.members.len(), client.group.leader), (3, None));
     assert_eq!(client.stores, StoreTable::default());
-    let old = table("old");
-    assert_eq!(old.locations[&task.service]["default"].record.home, id(&swarm, "a"));
-    assert_eq!(old.group, None);
-    assert!(crate::write::decide::Filter::needs(&view, &task).contains(&"replicated-stores"));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use crate::state::{Change, Key, Object};
 use crate::tests::{Cluster, cluster};
 use crate::{View, assignments, diff};
 
-/// A swarm at feature level 4 with one node, which reports `labels`.
+/// A swarm  with one node, which reports `labels`.
 fn swarm(labels: &[(&str, &str)], script: &str) -> Cluster {
     let mut swarm = cluster("node n1");
     let mut node = swarm.view().nodes().next().unwrap().clone();

@@ -135,7 +135,6 @@ fn a_bind_mount_stays_within_the_tenants_directories() {
 #[test]
 fn a_global_service_stays_within_quota_as_nodes_join() {
     let mut swarm = swarm("tasks=2");
-    swarm.run("node old");
     create(&mut swarm, "ann", "ann_web mode=global").unwrap();
     swarm.settle();
     join(&mut swarm, "n3");

@@ -69,7 +69,6 @@ fn a_command_has_what_a_task_has_and_takes_no_traffic() {
 fn a_command_goes_where_the_data_is_or_says_why_it_cannot() {
     let (data, on_n2) = ("svc web volume=data", "task web.1 running n2");
     let both = "svc web replicas=2 volume=data\ntask web.1 running n2\ntask web.2 running n1";
-    let outdated = "node old runs a release of Skep that lacks `skep service run`";
     for (script, wanted, expected) in [
         (format!("svc web\n{on_n2}"), None, "n2"),
         (format!("{data}\n{on_n2}"), None, "n2"),
@@ -82,12 +81,8 @@ fn a_command_goes_where_the_data_is_or_says_why_it_cannot() {
         ),
         (both.to_owned(), Some("n1"), "n1"),
         (format!("{data}\n{on_n2}\nnode n2 down"), None, "a command of web cannot run on node n2"),
-        (format!("{data}\ntask web.1 running old"), None, outdated),
-        ("svc web constraint=node.hostname==old".to_owned(), None, outdated),
-        ("svc web\nnode old manager seated\ndecide".to_owned(), None, outdated),
-        ("svc web\ntask web.1 running old\nnode n1 pause".to_owned(), None, "n2"),
     ] {
-        let mut swarm = swarm(&format!("node n1\nnode n2\nnode old\n{script}"));
+        let mut swarm = swarm(&format!("node n1\nnode n2\n{script}"));
         let outcome = run(&mut swarm, wanted).map(|(task, warnings)| {
             let node = swarm.view().node(task.node.unwrap()).unwrap().description.hostname.clone();
             [vec![node], warnings].concat().join(" ")
@@ -116,15 +111,14 @@ fn a_running_command_is_not_a_service_of_its_own() {
 }
 
 #[test]
-fn a_function_call_goes_only_to_a_node_that_makes_it() {
-    let mut swarm = swarm("node n1\nnode old\nsvc web\ntask web.1 running n1");
+fn a_function_call_reaches_its_node() {
+    let mut swarm = swarm("node n1\nsvc web\ntask web.1 running n1");
     let (view, id, call) = (swarm.view(), swarm.ids.next(), Some("sum(1, 2)".to_owned()));
     let mut admit = |node: &str| {
         let (service, node, invoke) = ("web".to_owned(), Some(node.to_owned()), call.clone());
         let request = CommandRequest { service, node, invoke, ..CommandRequest::default() };
         admit_command((&view, &view), &request, id, &mut swarm.ids)
     };
-    assert!(admit("old").unwrap_err().message.ends_with("lacks `skep service run --invoke`"));
     let (changes, _) = admit("n1").unwrap();
     swarm.write(changes);
     let view = swarm.view();

@@ -45,7 +45,6 @@ fn the_mount_needs_the_option_and_becomes_a_variable() {
     assert!(error.hint.unwrap().contains("docker_api: true"));
     let error = create(&mut swarm, Role::Operator, mounting(&[VIEWER])).unwrap_err();
     assert_eq!(error.kind, ErrorKind::PermissionDenied);
-    assert!(create(&mut cluster(""), Role::Admin, mounting(&[VIEWER])).is_err(), "an old level");
 
     create(&mut swarm, Role::Admin, mounting(&[VIEWER])).unwrap();
     swarm.run("run");

@@ -7,7 +7,7 @@ use crate::tests::{Cluster, cluster, service_spec};
 /// A swarm in which the node `old` lacks the capability, and `off` has turned it off.
 fn swarm(script: &str) -> Cluster {
     let mut swarm = cluster("");
-    swarm.run("node old\nnode off\nnode new");
+    swarm.run("node off\nnode new");
     let view = swarm.view();
     let upgraded = view.nodes().cloned().map(|mut node| {
         // Only managers run a task with `docker_api`.
@@ -37,7 +37,6 @@ fn a_service_stands_for_a_task_whose_node_can_serve_the_stream() {
     let by_name = admit_task_stream(&view, request(&chosen.name)).unwrap();
     assert_eq!(by_name, StreamTarget { service: None, ..chosen.clone() });
     for (target, node, why) in [
-        ("web", Some("old"), "node old runs a release of Skep that lacks `exec`"),
         ("web", Some("off"), "node off has turned off `exec`"),
         (&chosen.name, Some("off"), "is not running on node off"),
         ("idle", None, "service idle has no running task"),

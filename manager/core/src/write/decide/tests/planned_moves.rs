@@ -83,7 +83,7 @@ fn a_scale_down_stops_idle_tasks_first() {
     }
 }
 
-/// A running service of this kind, on a node of this feature level.
+/// A running service of this kind.
 fn serving(kind: WorkloadKind) -> Cluster {
     let mut swarm = cluster("node n1\nsvc web update.order=start-first\nrun");
     let view = swarm.view();
@@ -114,6 +114,6 @@ fn a_task_that_a_planned_change_stops_has_time_to_finish() {
         let task = view.task(id).unwrap();
         assert!(task.desired > TaskState::Complete, "{script}");
         let grace = grant(&view, task).unwrap().stop_grace;
-        assert_eq!(grace, Duration::from_secs(seconds), "{kind:?} {level} {script}");
+        assert_eq!(grace, Duration::from_secs(seconds), "{kind:?}   {script}");
     }
 }

@@ -139,7 +139,6 @@ proptest::proptest! {
     }
 }
 
-/// Upgrades or downgrades the node `n1`.
 #[test]
 fn only_a_node_with_a_standing_task_reports_runs_and_they_go_with_the_job() {
     let mut swarm = scheduled(&["mode=global-job"], "");

@@ -7,8 +7,8 @@ use crate::backup::{credentials, revoke_again};
 use crate::hosting::{InvitationUpdate, LinkChange};
 use crate::tests::{Cluster, cluster, secret, secret_spec, service_spec};
 use crate::{
-    Object, TenantRequest, admit_create_secret, admit_create_service, admit_owner,
-    admit_put_tenants, admit_remove_tenant, assignments,
+    TenantRequest, admit_create_secret, admit_create_service, admit_owner, admit_put_tenants,
+    admit_remove_tenant, assignments,
 };
 
 fn lend(swarm: &mut Cluster, text: &str) -> Result<()> {
@@ -19,12 +19,7 @@ fn lend(swarm: &mut Cluster, text: &str) -> Result<()> {
 
 /// Ann and Bob came with the invitation, and Eve with an earlier one of its name.
 fn class() -> Cluster {
-    let mut swarm = cluster("node new\nnode old");
-    for name in ["new", "old"] {
-        let mut node = swarm.view().find_node(name).unwrap().clone();
-        node.description.advertise(&["wasip2"], &[], &[]);
-        swarm.apply(vec![Change::Update(Object::Node(node))]);
-    }
+    let mut swarm = cluster("node new");
     let invitation = |proof| Invitation::new(Digest([proof; 32]), 9);
     swarm.apply(vec![swarm.view().put_record("class", "", &invitation(1))]);
     let key = admit_create_secret(&swarm.view(), secret_spec("key", "12345678"), &mut swarm.ids);
@@ -96,16 +91,14 @@ fn a_visitor_is_shown_what_is_left_of_its_budget_or_else_of_the_total() {
 }
 
 #[test]
-fn a_node_of_an_earlier_release_gets_no_key_and_spends_nothing() {
+fn the_node_of_a_visitor_gets_the_key() {
     let swarm = class();
     let view = swarm.view();
     let key = AssignmentKey::Secret(view.secret_named("key").unwrap().id);
-    for (node, expected) in [("new", true), ("old", false)] {
-        let node = view.find_node(node).unwrap().id;
-        assert_eq!(assignments(&view, node).contains_key(&key), expected);
-        for task in ["ann_web.1", "bob_web.1"] {
-            assert_eq!(Loan::spend(&view, node, swarm.find(task).id, "api").is_ok(), expected);
-        }
+    let node = view.find_node("new").unwrap().id;
+    assert!(assignments(&view, node).contains_key(&key));
+    for task in ["ann_web.1", "bob_web.1"] {
+        assert!(Loan::spend(&view, node, swarm.find(task).id, "api").is_ok());
     }
 }
 
