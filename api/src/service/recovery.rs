@@ -6,7 +6,7 @@ use crate::{RestartPolicy, ServiceSpec};
 
 impl RestartPolicy {
     /// The service label that marks a delay as stated although it equals the default. It lacks the
-    /// `skep.` prefix because older managers refuse unknown options.
+    /// `skep.` prefix in stored specs and in the manual.
     pub const FIXED_DELAY_LABEL: &'static str = "io.skep.fixed-restart-delay";
     /// The longest back-off. It limits a crash loop to 144 restarts a day, which spares flash.
     pub const BACKOFF_MAX: Duration = Duration::from_secs(600);

@@ -67,7 +67,7 @@ pub(crate) fn is_unchecked(view: &View, task: &Task) -> bool {
 }
 
 /// The warning for a service whose health script some tasks will not run.
-pub fn health_script_warning(view: &View, has_shell: bool, service: &Service) -> Option<String> {
+pub fn health_script_warning(has_shell: bool, service: &Service) -> Option<String> {
     health_script(service)?;
     (!has_shell).then(|| format!(
 "the health check of service {} does not run, because the swarm has no shell. Tasks get it \

@@ -12,7 +12,6 @@ use skep_api::{
 use super::map::Counts;
 use super::table::{ambiguous, not_found};
 use super::{Field, FieldKey, Load, NodeSummary, Progress, Tables};
-use crate::state::Change;
 
 /// An immutable snapshot of the store. It is cheap to clone and to keep.
 #[derive(Clone, Debug, PartialEq)]

@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{CollectMap, Id, Mode, Node};
+use skep_api::{Id, Mode, Node};
 
 use super::{has_sibling, last_run, ran_at, slot_of};
 use crate::query::mounts::{Mounts, has_volumes};

@@ -14,7 +14,7 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     super::connections::check(view, spec)?;
     crate::write::admit::docker_api::check_spec(view, spec)?;
     super::external::check(spec)?;
-    super::update_guard::check(spec)?;
+    super::update_guard::check(view, spec)?;
     if let Some(text) = spec.labels.get(Schedule::LABEL) {
         check_schedule(view, spec, &Schedule::parse(text)?)?;
     }

@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn blobs_get_a_place_and_each_way_to_miss_them_gets_a_warning() {
-        let mut swarm = cluster("node n1\nnode n2");
+        let swarm = cluster("node n1\nnode n2");
         let (view, volume) = (swarm.view(), Some("volume web-blobs"));
         for (before, form, import, expected, warning) in [
             (None, "plain", Some(IMPORT), volume, None),

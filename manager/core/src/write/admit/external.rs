@@ -48,18 +48,16 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<()> {
 mod tests {
     use super::*;
     use crate::query::owned_slot::tests::devices;
-    use crate::tests::{cluster, service_spec};
+    use crate::tests::service_spec;
 
     const IMAGE: &str = "image=external.invalid/redis";
     const BOUND: &str = "label=skep.external:db.test:7000";
 
     #[test]
-    fn only_a_lasting_service_without_an_image_is_bound_and_only_at_its_level() {
-        let (view, valid) = (devices("node n3").view(), service_spec("db", &[IMAGE, BOUND]));
-        assert!(check(&view, &valid).is_ok());
-        assert!(check(&cluster("node n1").view(), &valid).is_err());
+    fn only_a_lasting_service_without_an_image_is_bound() {
+        assert!(check(&service_spec("db", &[IMAGE, BOUND])).is_ok());
         for settings in [&[IMAGE][..], &[BOUND], &[IMAGE, BOUND, "mode=global-job"]] {
-            assert!(check(&view, &service_spec("db", settings)).is_err(), "{settings:?}");
+            assert!(check(&service_spec("db", settings)).is_err(), "{settings:?}");
         }
     }
 

@@ -10,7 +10,7 @@
 //! They are stored beside the user's settings, in a task label that the API does not show. So they
 //! return with a rollback, and the next image's defaults replace them.
 
-use skep_api::{ComponentSpec, Result, ServiceSpec, WorkloadKind, excerpt};
+use skep_api::{ComponentSpec, Result, ServiceSpec, excerpt};
 
 use super::{limits, reference, spec};
 use crate::state::image_defaults::ImageDefaults;

@@ -10,7 +10,7 @@ use crate::query::targets::guard;
 use crate::query::updates::replaces_tasks;
 use crate::state::{Change, Readiness, UpdateOverride, View, not_found};
 
-pub(super) fn check(spec: &ServiceSpec) -> Result<()> {
+pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     let window = spec.labels.get(UpdateWindow::LABEL).map(|_| UpdateWindow::LABEL);
     let lock = UpdateGuard::lock_lifetime(&spec.labels).map(|_| UpdateGuard::LOCK_LABEL);
     let Some(label) = window.or(lock) else { return Ok(()) };

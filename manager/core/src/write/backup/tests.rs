@@ -9,11 +9,6 @@ use crate::{
     Change, FEATURE_LEVEL, Object, admit_create_service, admit_remove_secret, admit_rotate_secret,
 };
 
-fn swarm(script: &str) -> Cluster {
-    let mut swarm = cluster(script);
-    swarm
-}
-
 fn id(swarm: &Cluster, host: &str) -> Id<Node> {
     swarm.view().find_node(host).unwrap().id
 }
@@ -85,7 +80,7 @@ fn a_flush_reaches_the_nodes_but_makes_no_volume_due() {
     let [last, now] = [5, 9].map(Time::from_secs);
     settings.flush(now);
     assert!(!settings.is_due(Some(last), now));
-    let mut swarm = swarm("node n1");
+    let mut swarm = cluster("node n1");
     swarm.apply(vec![settings.admit_put(&swarm.view()).unwrap()]);
     assert_eq!(plan(&swarm.view()).unwrap().requested, now);
     settings.request(last);
@@ -95,7 +90,7 @@ fn a_flush_reaches_the_nodes_but_makes_no_volume_due() {
 #[test]
 fn a_volume_s_last_backup_waits_for_its_tasks() {
     for stop in ["rm web", "update web replicas=0"] {
-        let mut swarm = swarm("");
+        let mut swarm = cluster("");
         let node = join(&mut swarm, "n1");
         let changes = with_volume(&mut swarm, &["web"], "data", "data");
         swarm.apply(changes);
@@ -113,7 +108,7 @@ fn a_volume_s_last_backup_waits_for_its_tasks() {
 
 #[test]
 fn the_credentials_stay_with_the_managers_and_follow_a_rotation() {
-    let mut swarm = swarm("node n1\nsecret bucket\nsecret used\nsvc web secret=used");
+    let mut swarm = cluster("node n1\nsecret bucket\nsecret used\nsvc web secret=used");
     let view = swarm.view();
     let with = |name: &str| BackupSettings {
         enabled: true,
@@ -142,7 +137,7 @@ fn the_credentials_stay_with_the_managers_and_follow_a_rotation() {
 
 #[test]
 fn a_restored_swarm_writes_to_a_set_of_its_own() {
-    let mut swarm = swarm("node n1");
+    let mut swarm = cluster("node n1");
     assert_eq!(fork(&swarm.view(), "new".into()), None);
     let settings = BackupSettings {
         enabled: true,
@@ -194,7 +189,7 @@ fn requests_are_ordered_whatever_the_clock_says() {
 
 #[test]
 fn data_that_a_task_may_have_created_is_unreported_until_it_has_a_record() {
-    let mut swarm = swarm("");
+    let mut swarm = cluster("");
     let node = join(&mut swarm, "n1");
     let words = ["db", r#"label=skep.stores:{"own":{"scope":"node"}}"#];
     let changes = with_volume(&mut swarm, &words, "data", "data");
@@ -220,7 +215,7 @@ fn data_that_a_task_may_have_created_is_unreported_until_it_has_a_record() {
 
 #[test]
 fn a_node_backs_up_no_volume_of_a_service_that_could_not_run_there() {
-    let mut swarm = swarm("node n1\nnode n2\nnode n3");
+    let mut swarm = cluster("node n1\nnode n2\nnode n3");
     let unmounted = with_volume(&mut swarm, &["db"], "data", "other");
     assert!(admit(&swarm.view(), &unmounted).unwrap_err().message.contains("no volume `other`"));
     let changes = with_volume(&mut swarm, &["db", "constraint=node.hostname!=n2"], "data", "data");
@@ -234,7 +229,7 @@ fn a_node_backs_up_no_volume_of_a_service_that_could_not_run_there() {
 
 #[test]
 fn the_state_is_uploaded_again_for_a_change_of_users_but_not_of_tasks() {
-    let mut swarm = swarm("node n1\nsvc web\nrun");
+    let mut swarm = cluster("node n1\nsvc web\nrun");
     for (script, changes) in [
         ("state web.1 failed\nwait 10\nrun", false),
         ("update web replicas=2", true),
@@ -251,7 +246,7 @@ fn the_state_is_uploaded_again_for_a_change_of_users_but_not_of_tasks() {
 
 #[test]
 fn a_rebuild_starts_no_service_before_its_data_and_waits_for_no_lost_node() {
-    let mut swarm = swarm("node old label.zone=a\nsvc plain\nsvc shop\nrun");
+    let mut swarm = cluster("node old label.zone=a\nsvc plain\nsvc shop\nrun");
     swarm.run(r#"svc edge mode=global label=skep.stores:{"default":{"scope":"node"}}"#);
     let changes = with_volume(&mut swarm, &["db"], "data", "data");
     swarm.apply(changes);
@@ -301,7 +296,7 @@ fn a_rebuild_starts_no_service_before_its_data_and_waits_for_no_lost_node() {
 
 /// Rebuilds, on `x`, a swarm whose global service had a volume or a per-node store on `old`.
 fn rebuild_with_node_data(has_volume: bool) -> Cluster {
-    let mut swarm = swarm("node old");
+    let mut swarm = cluster("node old");
     if has_volume {
         let changes = with_volume(&mut swarm, &["edge", "mode=global"], "data", "data");
         swarm.apply(changes);
@@ -326,7 +321,7 @@ fn naming(new: &str) -> Request {
 
 #[test]
 fn a_volume_that_is_named_after_its_node_waits_for_the_successor() {
-    let (mut swarm, source) = (swarm("node old"), "data-{{.Node.Hostname}}");
+    let (mut swarm, source) = (cluster("node old"), "data-{{.Node.Hostname}}");
     let changes = with_volume(&mut swarm, &["edge", "mode=global"], source, "");
     swarm.apply(changes);
     hold_volume(&mut swarm, "old", "data-old");
@@ -378,7 +373,7 @@ fn a_changed_name_gives_no_data_to_a_node_whose_tasks_have_started() {
 #[test]
 fn a_completed_global_job_does_not_run_again_on_a_successor() {
     let mut swarm =
-        swarm("node a\nnode b\nsvc job mode=global-job\nrun\nstate job.a complete\nrun");
+        cluster("node a\nnode b\nsvc job mode=global-job\nrun\nstate job.a complete\nrun");
     let first = join(&mut swarm, "x");
     swarm.apply(lose_nodes(&swarm.view(), first, false));
     swarm.apply(vec![start_rebuild(&swarm.view(), "source".into())]);
@@ -395,7 +390,7 @@ fn a_completed_global_job_does_not_run_again_on_a_successor() {
 
 #[test]
 fn a_frequent_job_causes_few_uploads_and_delays_no_other() {
-    let mut swarm = swarm("node n1");
+    let mut swarm = cluster("node n1");
     let mut spec = service_spec("job", &["mode=job:1/1"]);
     spec.labels.insert(skep_api::Schedule::LABEL.into(), r#"{"cron":"* * * * *"}"#.into());
     let changes = admit_create_service(&swarm.view(), spec, &mut swarm.ids).unwrap().changes;
@@ -419,7 +414,7 @@ fn a_frequent_job_causes_few_uploads_and_delays_no_other() {
 
 #[test]
 fn a_store_that_is_newer_than_the_state_holds_only_its_own_services() {
-    let mut swarm = swarm("node old\nsvc plain\nsvc shop");
+    let mut swarm = cluster("node old\nsvc plain\nsvc shop");
     let (first, name) = (join(&mut swarm, "first"), "service:shop/default");
     let mut changes = lose_nodes(&swarm.view(), first, false);
     changes.extend(lose_unlisted_store(&swarm.view(), name, &mut swarm.ids));
@@ -434,7 +429,7 @@ fn a_store_that_is_newer_than_the_state_holds_only_its_own_services() {
 
 #[test]
 fn abandoned_data_ends_a_rebuild() {
-    let mut swarm = swarm("node old\nsvc shop");
+    let mut swarm = cluster("node old\nsvc shop");
     let record = StoreRecord { id: swarm.ids.next(), home: id(&swarm, "old") };
     swarm.apply(vec![swarm.view().put_record("service:shop/default", "", &record)]);
     let first = join(&mut swarm, "first");
@@ -449,7 +444,7 @@ fn abandoned_data_ends_a_rebuild() {
 
 /// Rebuilds, on the new node `x`, a swarm whose task had moved from `a` to `b`.
 fn rebuild_after_a_move(affinity: &str, chosen: &str) -> Cluster {
-    let mut swarm = swarm("node a");
+    let mut swarm = cluster("node a");
     let changes =
         with_volume(&mut swarm, &["db", "label=skep.volume_affinity:preferred"], "data", "data");
     swarm.apply(changes);
@@ -533,7 +528,7 @@ fn a_volume_without_a_backup_is_not_silently_empty_after_a_rebuild() {
 
 #[test]
 fn a_successor_runs_only_the_pinned_version_until_it_is_unpinned() {
-    let mut swarm = swarm("node device\nsvc app mode=global\nrun");
+    let mut swarm = cluster("node device\nsvc app mode=global\nrun");
     let pinned = crate::admit_pin_node(&swarm.view(), id(&swarm, "device"), None);
     swarm.apply(pinned.unwrap().changes);
     swarm.run("node own\nupdate app image=web:2\nrun\nwait 60\nrun");
@@ -558,7 +553,7 @@ fn a_successor_runs_only_the_pinned_version_until_it_is_unpinned() {
 
 #[test]
 fn a_separate_restore_of_an_awaited_volume_starts_its_service() {
-    let mut swarm = swarm("node old");
+    let mut swarm = cluster("node old");
     let created = with_volume(&mut swarm, &["db"], "data", "data");
     swarm.apply(created);
     swarm.run("run");

@@ -21,8 +21,7 @@ const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
 
 fn swarm() -> Cluster {
-    let mut swarm = cluster("wait 1800000000\nnode n1");
-    swarm
+    cluster("wait 1800000000\nnode n1")
 }
 
 fn plus(time: Time, seconds: i64) -> Time {

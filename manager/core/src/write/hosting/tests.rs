@@ -4,7 +4,7 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use skep_api::{
-    Bytes, Digest, ImageInfo, Provisioner, Quota, SwarmSettings, Tenant, Time, WorkloadKind,
+    Bytes, Digest, ImageInfo, Provisioner, Quota, Result, SwarmSettings, Tenant, Time, WorkloadKind,
 };
 
 use super::*;

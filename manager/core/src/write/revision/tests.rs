@@ -15,8 +15,7 @@ use crate::{
 const STACK: &str = "s";
 
 fn swarm() -> Cluster {
-    let mut swarm = cluster("node n1");
-    swarm
+    cluster("node n1")
 }
 
 fn history(view: &View) -> History<'_> {

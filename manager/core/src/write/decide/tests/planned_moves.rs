@@ -114,6 +114,6 @@ fn a_task_that_a_planned_change_stops_has_time_to_finish() {
         let task = view.task(id).unwrap();
         assert!(task.desired > TaskState::Complete, "{script}");
         let grace = grant(&view, task).unwrap().stop_grace;
-        assert_eq!(grace, Duration::from_secs(seconds), "{kind:?}   {script}");
+        assert_eq!(grace, Duration::from_secs(seconds), "{kind:?} {script}");
     }
 }
