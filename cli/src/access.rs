@@ -6,7 +6,7 @@ mod certificate;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use skep_api::{Digest, ErrorCode, OrderBy, Provisioner, Role, Time, parse_long_duration};
+use skep_api::{Digest, OrderBy, Provisioner, Role, Time, parse_long_duration};
 use skep_wire::pb;
 
 use self::certificate::Certificate;

@@ -49,11 +49,6 @@ impl SharedItem {
         Self { serial, key, fragment, encoded, deltas: Mutex::default() }
     }
 
-    /// The fragment that nodes of every release can read.
-    fn plain(&self) -> Bytes {
-        self.fragment.clone()
-    }
-
     /// The fragment for a stream that last received this key as the packed form of `base`.
     ///
     /// # Errors
@@ -61,7 +56,7 @@ impl SharedItem {
     /// zstd cannot allocate its context.
     pub fn packed(&self, base: Option<&Self>) -> io::Result<Bytes> {
         if !self.is_packable() {
-            return Ok(self.plain());
+            return Ok(self.fragment.clone());
         }
         let base = base.filter(|base| base.is_packable());
         let serial = base.map(|base| base.serial);

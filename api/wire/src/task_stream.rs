@@ -6,13 +6,12 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, future, stream};
-use skep_api::{Error, ErrorKind};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Notify, mpsc};
 use tonic::{Status, Streaming};
 
 use crate::pb::task_streams_client::TaskStreamsClient;
-use crate::{UserChannel, pb, to_status};
+use crate::{UserChannel, pb};
 
 /// The `StoreJob::kind` that offers a stream to a node. The released enum cannot gain a value.
 pub const JOB_KIND: i32 = 100;

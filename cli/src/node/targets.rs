@@ -6,7 +6,7 @@ use skep_api::OrderBy;
 use skep_wire::pb;
 
 use crate::client::Client;
-use crate::error::{CliError, CliResult};
+use crate::error::CliResult;
 use crate::out::{self, Column, List, row};
 use crate::queries;
 use crate::tasks::natural;

@@ -8,8 +8,6 @@ use skep_api::LossesFirst;
 use skep_wire::{ANSWER_BYTES_MAX, UserChannel, pb, to_status, user_channel};
 use tonic::transport::Channel;
 
-use crate::failure::{Failure, refused};
-
 /// Clients of the node's services. Cheap to clone: they share one connection.
 #[derive(Debug, Clone)]
 pub(crate) struct Api {

@@ -3,8 +3,8 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use skep_tests::swarm::{RECOVERY, Seen, Swarm, Task};
-use skep_tests::{http, wait_for, wait_for_within};
+use skep_tests::swarm::{Seen, Swarm, Task};
+use skep_tests::wait_for;
 
 /// A service of that many tasks on workers alone.
 fn serve(swarm: &Swarm, replicas: &str) -> Result<()> {

@@ -27,7 +27,6 @@ proptest! {
             let shared = SharedItem::new(&item(&content));
             let expected = Ok(vec![item(&content)]);
             prop_assert_eq!(&read(&mut unpacker, &shared.packed(base.as_ref())?), &expected);
-            prop_assert_eq!(&read(&mut Unpacker::default(), &shared.plain()), &expected);
             base = Some(shared);
         }
     }

@@ -1,7 +1,7 @@
 //! Errors as gRPC statuses.
 
 use skep_api::{CodedError, Error, ErrorCode, ErrorKind, Records, RetryAfter};
-use skep_wire::{code_of, coded_status, from_status, is_unknown_call, records_of, to_status};
+use skep_wire::{code_of, coded_status, from_status, records_of, to_status};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
@@ -53,7 +53,7 @@ fn the_sent_code_decides_and_the_text_is_the_fallback() {
     }
     let status = to_status(&Error::invalid("no such table: unknown method"));
     assert_eq!(status.metadata().get(CODE).unwrap(), "other");
-    assert!(!is_unknown_call(&status));
+    assert_eq!(code_of(&status), None);
 }
 
 #[test]

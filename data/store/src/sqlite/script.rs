@@ -103,10 +103,6 @@ impl Statement<'_> {
         true
     }
 
-    pub(crate) fn calls(&self, function: &str) -> bool {
-        self.contains(&[&[function], &["("]])
-    }
-
     /// The name of the pragma that it is.
     pub(crate) fn pragma(&self) -> Option<&str> {
         let ([_, _, ".", name, ..] | [_, name, ..]) = self.head[..] else { return None };

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use skep_api::{
     App, AppComponent, AppRoute, AppVariable, CollectMap, Digest, EventTrigger, RouteHandler,
-    RoutePattern, capability,
+    RoutePattern,
 };
 
 use super::invalid;

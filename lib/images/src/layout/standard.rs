@@ -83,7 +83,7 @@ fn sorted(object: Map<String, Value>) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use skep_api::{Digest, capability};
+    use skep_api::Digest;
 
     use super::super::*;
     use super::*;
