@@ -119,8 +119,8 @@ pub use swarm::certificate::{
 };
 pub use swarm::object::{
     Availability, Cluster, ClusterSpec, Compat, Config, ConfigSpec, DefaultEgress, Endpoint,
-    Generic, Image, Ipam, JobStatus, Meta, Network, NetworkSpec, Node, NodeRole,
-    NodeSpec, NodeState, NodeStatus, RaftSeat, Revision, Secret, SecretSpec, Service, SpecVersion,
+    Generic, Image, Ipam, JobStatus, Meta, Network, NetworkSpec, Node, NodeRole, NodeSpec,
+    NodeState, NodeStatus, RaftSeat, Revision, Secret, SecretSpec, Service, SpecVersion,
     UpdateState, UpdateStatus, VirtualIp, Workload,
 };
 pub use swarm::provenance::{Provenance, RevisionOrigin, RevisionSetbacks, Rollback, Save};
@@ -133,7 +133,9 @@ pub use swarm::spec::{
 };
 pub use swarm::standalone;
 pub use swarm::swarm_settings::{SwarmSettings, Wasi03Policy};
-pub use swarm::task::{ExitInfo, FrozenLabels, Origin, Slot, Task, TaskAddress, TaskState, TaskStatus};
+pub use swarm::task::{
+    ExitInfo, FrozenLabels, Origin, Slot, Task, TaskAddress, TaskState, TaskStatus,
+};
 pub use swarm::task_error::{TaskCause, TaskError};
 pub use swarm::tenant::{Quota, Quotas, Tenant, TenantDefaults, TenantGrant, TenantPolicy};
 pub use swarm::trusted_proxies::TrustedProxies;

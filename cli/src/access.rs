@@ -79,7 +79,7 @@ async fn create(
         role: pb::Role::from(role).into(),
         proof: Digest::of(shown).0.to_vec(),
         stack,
-templates,
+        templates,
         lifetime_ns: args.expires.as_deref().map(lifetime).transpose()?,
     };
     Ok((client.control().create_access(request).await?.into_inner().name, role.name()))

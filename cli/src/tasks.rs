@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use serde_json::Value;
-use skep_api::{PortConfig, PublishMode, Task, TaskState, TaskCause};
+use skep_api::{PortConfig, PublishMode, Task, TaskCause, TaskState};
 use skep_wire::pb;
 
 use crate::ago::ago;

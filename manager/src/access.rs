@@ -4,7 +4,10 @@
 //! as its original caller. The tables cover methods and roles, not the objects that a call may
 //! touch.
 
-use skep_api::{Access, AccessSpec, Caller, Digest, DockerApi, Error, ErrorCode, ErrorKind, NodeRole, Peer, Result, Role, Time};
+use skep_api::{
+    Access, AccessSpec, Caller, Digest, DockerApi, Error, ErrorCode, ErrorKind, NodeRole, Peer,
+    Result, Role, Time,
+};
 use skep_manager_core::View;
 use skep_manager_core::hosting::Visitor;
 
@@ -333,7 +336,10 @@ pub(crate) fn in_grace_period<'a>(
 }
 
 /// The caller's credential, if it is a provisioner's.
-pub(crate) fn provisioner_of<'a>(view: &'a View, caller: Option<&Caller>) -> Option<&'a AccessSpec> {
+pub(crate) fn provisioner_of<'a>(
+    view: &'a View,
+    caller: Option<&Caller>,
+) -> Option<&'a AccessSpec> {
     let Caller::User(proof) = caller? else { return None };
     Some(&view.access_of(*proof)?.spec).filter(|spec| spec.role == Role::Provisioner)
 }

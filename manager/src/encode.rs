@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{CollectMap, Id, SpecVersion, TaskState, Time};
-use skep_manager_core::{Change, Entry, KeptSpec, Key, Object, RecordError, RestoreError, Snapshot, FEATURE_LEVEL};
+use skep_manager_core::{
+    Change, Entry, FEATURE_LEVEL, KeptSpec, Key, Object, RecordError, RestoreError, Snapshot,
+};
 use skep_wire::{WireError, pb};
 
 use crate::migrate;
@@ -77,7 +79,7 @@ pub(crate) fn change_to_pb(change: &Change) -> pb::Change {
             let generic = generic.iter().map(|(kind, of_kind)| (kind.clone(), of_kind.into()));
             To::TaskAssign(pb::TaskAssignChange {
                 generic: generic.collect_map(),
-node_labels: node_labels.as_deref().map(Into::into),
+                node_labels: node_labels.as_deref().map(Into::into),
                 task: task.to_string(),
                 node: node.map(|node| node.to_string()),
                 ports: ports.iter().map(Into::into).collect(),

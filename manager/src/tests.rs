@@ -94,7 +94,9 @@ fn description() -> NodeDescription {
         hostname: "n1".to_owned(),
         cpus: skep_api::NanoCpus(4_000_000_000),
         memory: skep_api::Bytes::mib(1024),
-        capabilities: BTreeSet::from(["wasip2", "trigger:command", "trigger:http"].map(str::to_owned)),
+        capabilities: BTreeSet::from(
+            ["wasip2", "trigger:command", "trigger:http"].map(str::to_owned),
+        ),
         ..NodeDescription::default()
     }
 }

@@ -111,8 +111,7 @@ impl Healthcheck {
             .iter()
             .find_map(|directory| path.strip_prefix(directory))
             .unwrap_or(path);
-        let is_compiled =
-            workload.is_some_and(|it| !it.is_interpreted());
+        let is_compiled = workload.is_some_and(|it| !it.is_interpreted());
         if MISSING.contains(&name) || (is_compiled && INTERPRETERS.contains(&name)) {
             let message = format!("it cannot run, because a task has no `{name}`");
             return Err(refused(&message, Self::REMEDY));

@@ -22,7 +22,8 @@ pub enum Role {
 
 impl Role {
     /// All roles, from the least to the most privileged.
-    pub const ALL: [Self; 5] = [Self::Provisioner, Self::Viewer, Self::Config, Self::Operator, Self::Admin];
+    pub const ALL: [Self; 5] =
+        [Self::Provisioner, Self::Viewer, Self::Config, Self::Operator, Self::Admin];
 
     /// The name in flags and output.
     pub const fn name(self) -> &'static str {

@@ -5,7 +5,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{Bytes, Demand, EndpointSpec, Id, ImageInfo, Mode, Mount, MountKind, Need, PortConfig, SecretBytes, ServiceSpec, Skew, TaskState, Time, UpdateConfig, UpdateOrder, WorkloadKind, NodeDescription, ImageContent};
+use crate::{
+    Bytes, Demand, EndpointSpec, Id, ImageContent, ImageInfo, Mode, Mount, MountKind, Need,
+    NodeDescription, PortConfig, SecretBytes, ServiceSpec, Skew, TaskState, Time, UpdateConfig,
+    UpdateOrder, WorkloadKind,
+};
 
 /// Metadata of every object.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

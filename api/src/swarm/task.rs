@@ -6,7 +6,9 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::{Generic, Id, Meta, Network, Node, PortConfig, Service, SpecVersion, Time, TaskCause, Verdict};
+use crate::{
+    Generic, Id, Meta, Network, Node, PortConfig, Service, SpecVersion, TaskCause, Time, Verdict,
+};
 
 /// One run of a service's component. Never restarted by managers: another task replaces it.
 #[derive(Debug, Clone, PartialEq, Eq)]

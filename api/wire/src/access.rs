@@ -40,7 +40,7 @@ impl TryFrom<pb::Access> for Access {
                 name: access.name,
                 role: field::known::<pb::Role, _>("Access.role", access.role)?,
                 stack: access.stack,
-templates: access.templates,
+                templates: access.templates,
                 proof: field::digest("Access.proof", access.proof)?,
                 expires_at: access.expires_at.map(Time::from_nanos),
             },
@@ -57,7 +57,7 @@ impl TryFrom<pb::CreateAccessRequest> for AccessSpec {
             name: request.name,
             role: field::known::<pb::Role, _>("CreateAccessRequest.role", request.role)?,
             stack: request.stack,
-templates: request.templates,
+            templates: request.templates,
             proof: field::digest("CreateAccessRequest.proof", request.proof)?,
             expires_at: None,
         })

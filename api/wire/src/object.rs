@@ -4,7 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{Availability, Bytes, Cluster, ClusterSpec, CollectMap, Compat, Config, ConfigSpec, DefaultEgress, Generic, Ipam, Meta, NanoCpus, Network, NetworkSpec, Node, NodeDescription, NodeRole, NodeSpec, NodeState, NodeStatus, RaftSeat, Secret, SecretBytes, SecretSpec, Skew, SpecVersion, Time, NodeCondition, NodeEngine, RoutePorts};
+use skep_api::{
+    Availability, Bytes, Cluster, ClusterSpec, CollectMap, Compat, Config, ConfigSpec,
+    DefaultEgress, Generic, Ipam, Meta, NanoCpus, Network, NetworkSpec, Node, NodeCondition,
+    NodeDescription, NodeEngine, NodeRole, NodeSpec, NodeState, NodeStatus, RaftSeat, RoutePorts,
+    Secret, SecretBytes, SecretSpec, Skew, SpecVersion, Time,
+};
 
 use crate::field::{self, same_words};
 use crate::{WireError, pb};
@@ -183,7 +188,11 @@ impl From<&NodeDescription> for pb::NodeDescription {
             devices: devices.map(|paths| pb::NodeDevice { paths }).collect(),
             route_ports: Some(pb::RoutePorts { http: http.into(), https: https.into() }),
             route_error: description.route_error.clone(),
-            closed_route_ports: description.closed_route_ports.iter().map(|&it| it.into()).collect(),
+            closed_route_ports: description
+                .closed_route_ports
+                .iter()
+                .map(|&it| it.into())
+                .collect(),
             compiled: description.compiled.iter().map(|digest| digest.0.to_vec()).collect(),
             issuer: description.issuer.map(|digest| digest.0.to_vec()),
             certificate_expiry: description.certificate_expiry.map(Time::as_nanos),
@@ -200,7 +209,8 @@ impl TryFrom<pb::NodeDescription> for NodeDescription {
     fn try_from(description: pb::NodeDescription) -> Result<Self, WireError> {
         let pb::NodeEngine { name, architectures, kept_compilers } =
             description.engine.unwrap_or_default();
-        let is_reported = |it: &NodeCondition| description.conditions.iter().any(|name| name == it.name());
+        let is_reported =
+            |it: &NodeCondition| description.conditions.iter().any(|name| name == it.name());
         Ok(Self {
             hostname: description.hostname,
             os: description.os,
@@ -218,7 +228,10 @@ impl TryFrom<pb::NodeDescription> for NodeDescription {
             devices: description.devices.into_iter().map(|device| device.paths).collect(),
             route_ports: field::optional(description.route_ports)?.unwrap_or_default(),
             route_error: description.route_error,
-            closed_route_ports: field::ports("NodeDescription.closed_route_ports", description.closed_route_ports)?,
+            closed_route_ports: field::ports(
+                "NodeDescription.closed_route_ports",
+                description.closed_route_ports,
+            )?,
             compiled: (description.compiled.into_iter())
                 .map(|bytes| field::digest("NodeDescription.compiled", bytes))
                 .collect::<Result<_, _>>()?,

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use skep_api::{Demand, Endpoint, JobStatus, Need, Revision, Service, ServiceSpec, SpecVersion, Time, UpdateState, UpdateStatus, VirtualIp, Workload, ImageContent};
+use skep_api::{
+    Demand, Endpoint, ImageContent, JobStatus, Need, Revision, Service, ServiceSpec, SpecVersion,
+    Time, UpdateState, UpdateStatus, VirtualIp, Workload,
+};
 
 use crate::field::{self, same_words};
 use crate::image::kind;
@@ -122,8 +125,8 @@ impl From<&Workload> for pb::Workload {
         Self {
             kind: workload.kind.to_string(),
             wasi: workload.wasi.clone(),
-capabilities: workload.capabilities.iter().cloned().collect(),
-content: pb::ImageContent::from(workload.content).into(),
+            capabilities: workload.capabilities.iter().cloned().collect(),
+            content: pb::ImageContent::from(workload.content).into(),
             needs: workload.needs.iter().map(|&need| pb::Need::from(need).into()).collect(),
         }
     }
@@ -138,8 +141,8 @@ impl TryFrom<pb::Workload> for Workload {
         Ok(Self {
             kind: kind(&workload.kind)?,
             wasi: workload.wasi,
-capabilities: workload.capabilities.into_iter().collect(),
-content: field::known::<pb::ImageContent, _>("Workload.content", workload.content)?,
+            capabilities: workload.capabilities.into_iter().collect(),
+            content: field::known::<pb::ImageContent, _>("Workload.content", workload.content)?,
             needs: needs.collect::<Result<_, _>>()?,
         })
     }
@@ -191,7 +194,7 @@ impl From<&UpdateStatus> for pb::UpdateStatus {
             started_at: status.started_at.as_nanos(),
             completed_at: status.completed_at.map(Time::as_nanos),
             message: status.message.clone(),
-failed_migration: status.failed_migration.clone(),
+            failed_migration: status.failed_migration.clone(),
             slots: status.slots,
         }
     }
@@ -206,7 +209,7 @@ impl TryFrom<pb::UpdateStatus> for UpdateStatus {
             started_at: Time::from_nanos(status.started_at),
             completed_at: status.completed_at.map(Time::from_nanos),
             message: status.message,
-failed_migration: status.failed_migration,
+            failed_migration: status.failed_migration,
             slots: status.slots,
         })
     }

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use skep_api::{ExitInfo, Origin, Slot, SpecVersion, Task, TaskAddress, TaskReport, TaskState, TaskStatus, Time, FrozenLabels, TaskCause, Verdict};
+use skep_api::{
+    ExitInfo, FrozenLabels, Origin, Slot, SpecVersion, Task, TaskAddress, TaskCause, TaskReport,
+    TaskState, TaskStatus, Time, Verdict,
+};
 
 use crate::field::{self, same_words};
 use crate::object::{generics, known_generics};
@@ -66,7 +69,7 @@ impl From<&Task> for pb::Task {
             origin: pb::Origin::from(task.origin).into(),
             job_iteration: task.job_iteration,
             generic: generics(&task.generic),
-node_labels: task.node_labels.as_deref().map(Into::into),
+            node_labels: task.node_labels.as_deref().map(Into::into),
             kill_grace_ns: task.kill.map(field::nanos),
         }
     }
@@ -96,7 +99,7 @@ impl TryFrom<pb::Task> for Task {
             origin: field::known::<pb::Origin, _>("Task.origin", task.origin)?,
             job_iteration: task.job_iteration,
             generic: known_generics(task.generic)?,
-node_labels: task.node_labels.map(|labels| Box::new(labels.into())),
+            node_labels: task.node_labels.map(|labels| Box::new(labels.into())),
             kill: task.kill_grace_ns.map(Duration::from_nanos),
         })
     }
@@ -138,10 +141,10 @@ impl From<&TaskStatus> for pb::TaskStatus {
             at: status.at.as_nanos(),
             message: status.message.clone().into_owned(),
             err: status.err.clone(),
-cause: status.cause.map(|cause| pb::TaskCause::from(cause).into()),
-hint: status.hint.clone(),
-closed_ports: status.closed_ports.iter().map(|&port| port.into()).collect(),
-verdict: status.verdict.map(|verdict| pb::TaskVerdict::from(verdict).into()),
+            cause: status.cause.map(|cause| pb::TaskCause::from(cause).into()),
+            hint: status.hint.clone(),
+            closed_ports: status.closed_ports.iter().map(|&port| port.into()).collect(),
+            verdict: status.verdict.map(|verdict| pb::TaskVerdict::from(verdict).into()),
             exit_code: status.exit.map(|exit| exit.code),
             restarts: status.restarts,
             failures: status.failures,
@@ -165,10 +168,10 @@ impl TryFrom<pb::TaskStatus> for TaskStatus {
             at: Time::from_nanos(status.at),
             message: status.message.into(),
             err: status.err,
-cause: status.cause.and_then(|it| pb::TaskCause::try_from(it).ok()).map(Into::into),
-hint: status.hint,
-closed_ports: field::ports("TaskStatus.closed_ports", status.closed_ports)?,
-verdict,
+            cause: status.cause.and_then(|it| pb::TaskCause::try_from(it).ok()).map(Into::into),
+            hint: status.hint,
+            closed_ports: field::ports("TaskStatus.closed_ports", status.closed_ports)?,
+            verdict,
             exit: status.exit_code.map(|code| ExitInfo { code }),
             restarts: status.restarts,
             failures: status.failures,

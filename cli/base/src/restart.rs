@@ -34,9 +34,7 @@ pub async fn run(client: &Client) -> CliResult<()> {
         };
         if now.start != before.start {
             // A daemon of an earlier release may respond, after a failed upgrade.
-            if let Some(failure) =
-                now.warnings.iter().find(|it| it.starts_with(RELOAD_FAILED))
-            {
+            if let Some(failure) = now.warnings.iter().find(|it| it.starts_with(RELOAD_FAILED)) {
                 return Err(CliError::new(failure.trim_start_matches("WARNING: "))
                     .hint("correct the cause and restart again"));
             }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use skep_api::{Role};
+use skep_api::Role;
 
 use super::{ListArgs, Names};
 

@@ -65,7 +65,7 @@ mod tests {
     fn a_node_that_a_kept_compiler_serves_is_still_asked_to_upgrade() {
         let mut manager = node("60.0.0-3a-x86_64", "x86_64,aarch64");
         let kept = ["wasmtime-48.0.12-3ac-aarch64+lse".to_owned()];
-manager.engine = NodeEngine::new(&manager.engine.name, &["x86_64", "aarch64"], &kept);
+        manager.engine = NodeEngine::new(&manager.engine.name, &["x86_64", "aarch64"], &kept);
         assert_eq!(manager.engine_labels()["skep.kept_compilers"], "wasmtime-48.0.12-3a-aarch64");
         let warning = warning(&node("48.0.12-3a-aarch64+dotprod", ""), &[&manager]).unwrap();
         assert!(warning.contains("no security fixes. Upgrade it"), "{warning}");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skep_api::{Device, Service, Task, TaskState, format_duration, TaskCause};
+use skep_api::{Device, Service, Task, TaskCause, TaskState, format_duration};
 use skep_wire::pb;
 
 use super::current::{by_slot, has_converged, is_updating};

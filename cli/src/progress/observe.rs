@@ -199,7 +199,7 @@ mod tests {
             started_at: Time::ZERO,
             completed_at: Some(Time::from_nanos(5)),
             message: String::new(),
-failed_migration: None,
+            failed_migration: None,
             slots: 1,
         });
         let task = |n| Task::new(Id::from_u128(n), &service, Slot::Node(Id::from_u128(n)));

@@ -237,8 +237,7 @@ mod tests {
         );
         let claims = read_config(&config_bytes, COMPONENT.digest).expect("ours");
         assert_eq!(claims.imports, ["wasi:http/types@0.2.3"]);
-        let http =
-            Workload::new(WorkloadKind::Http, "wasip2");
+        let http = Workload::new(WorkloadKind::Http, "wasip2");
         assert_eq!(claims.workload(), Some(http));
     }
 
@@ -256,8 +255,7 @@ mod tests {
         assert_eq!(value, bare);
         let claims = read_config(&config, COMPONENT.digest).expect("ours");
         assert_eq!(claims.imports, [PREVIEW1]);
-        let command =
-            Workload::new(WorkloadKind::Command, "wasip1");
+        let command = Workload::new(WorkloadKind::Command, "wasip1");
         assert_eq!(claims.workload(), Some(command));
     }
 

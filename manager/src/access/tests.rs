@@ -142,7 +142,8 @@ fn a_provisioner_calls_only_the_methods_for_tenants() {
         name: "portal".to_owned(),
         role: Role::Provisioner,
         stack: None,
-        templates: Vec::new(), proof: proof_of(b"a token"),
+        templates: Vec::new(),
+        proof: proof_of(b"a token"),
         expires_at: None,
     };
     let caller = Caller::User(spec.proof);
@@ -163,7 +164,8 @@ fn a_token_is_valid_until_it_expires_or_is_revoked() {
         name: "ann".to_owned(),
         role: Operator,
         stack: None,
-        templates: Vec::new(), proof: proof_of(b"a token"),
+        templates: Vec::new(),
+        proof: proof_of(b"a token"),
         expires_at: Some(Time::from_secs(100)),
     };
     let access = Access { id: Id::from_u128(5), meta: Meta::default(), spec };

@@ -64,7 +64,8 @@ impl Control {
             },
             call: call.to_owned(),
         };
-        let (provisioner, caller) = (access::provisioner_of(&view, caller).cloned(), caller.copied());
+        let (provisioner, caller) =
+            (access::provisioner_of(&view, caller).cloned(), caller.copied());
         Ok(Self(Arc::new(Inner { stack, provisioner, by, caller, ..Inner::clone(&self.0) })))
     }
 

@@ -292,8 +292,9 @@ pub(crate) fn check_imports(
     for service in changes.iter().filter_map(Change::written_service) {
         let image = &service.spec.task.component.image;
         let is_same = |stored: &Service| {
-            let [old, new] = [stored, service]
-                .map(|one| one.workload.as_ref().map(|it| (it.kind, it.wasi.clone(), it.needs.clone())));
+            let [old, new] = [stored, service].map(|one| {
+                one.workload.as_ref().map(|it| (it.kind, it.wasi.clone(), it.needs.clone()))
+            });
             stored.spec.task.component.image == *image && old == new
         };
         if !view.service(service.id).is_some_and(is_same) {

@@ -347,7 +347,10 @@ impl pb::control_server::Control for Control {
         let explanation = pb::ExplainResponse {
             unmet_dependencies: unmet_dependencies(&reader.view(), service),
             disconnected_nodes: skep_manager_core::disconnected_nodes(&view, service),
-            ..list::explanation(&reader.view(), explain_service(&reader.view(), service, reader.clock.now()))
+            ..list::explanation(
+                &reader.view(),
+                explain_service(&reader.view(), service, reader.clock.now()),
+            )
         };
         schedule::with_runs(&reader.view(), service, reader.clock.now(), explanation)
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, stream};
-use skep_api::{Time, NodeState};
+use skep_api::{NodeState, Time};
 use skep_manager_core::{RouteStatus, View, certificates, route_statuses};
 use skep_wire::{pb, to_status};
 use tonic::Request;
@@ -31,8 +31,10 @@ impl pb::routes_server::Routes for Control {
         // A node has two such ports, but may report more.
         let closed = ready.flat_map(|node| node.description.closed_route_ports.iter().take(2));
         let closed = BTreeSet::from_iter(closed.map(|&port| u32::from(port)));
-        let mut rows: Vec<_> =
-            route_statuses(&view, &visible).into_iter().map(|status| row(&view, status, &closed)).collect();
+        let mut rows: Vec<_> = route_statuses(&view, &visible)
+            .into_iter()
+            .map(|status| row(&view, status, &closed))
+            .collect();
         rows.extend(swarm_rows(&view).filter(|_| caller.0.stack.is_none()));
         let batches =
             stream::iter(rows).chunks(BATCH_MAX).map(|routes| pb::ListRoutesResponse { routes });

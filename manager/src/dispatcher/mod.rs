@@ -153,7 +153,7 @@ impl Dispatcher {
             // Includes nodes that an earlier leader waited for, to record when this leader began to wait.
             let mut node = node.clone();
             node.status.state = NodeState::Unknown;
-node.status.is_relayed = false;
+            node.status.is_relayed = false;
             node.status.message =
                 "Node moved to \"unknown\" state due to leadership change in cluster".to_owned();
             changes.push(Change::Update(Object::Node(node)));
@@ -245,7 +245,7 @@ impl Inner {
         let down = move |node: &mut Node| {
             node.status.state = NodeState::Down;
             node.status.message = why.message().to_owned();
-node.status.is_relayed = false;
+            node.status.is_relayed = false;
             node.description.last_seen = seen.or(node.description.last_seen);
         };
         match self.nodes.update(node, down).await {
@@ -284,7 +284,7 @@ node.status.is_relayed = false;
             node.description = description.clone();
             node.status.state = NodeState::Ready;
             node.status.message.clear();
-node.status.is_relayed = false;
+            node.status.is_relayed = false;
             node.status.addr.clone_from(&addr);
             node.status.mesh_port = mesh_port;
         };
@@ -394,12 +394,13 @@ node.status.is_relayed = false;
     fn note_reachability(self: &Arc<Self>, node: Id<Node>, around: &[String]) {
         let view = self.group.reader().view();
         let unreachable = self.relay.status_message(node);
-        let (message, is_relayed) = unreachable.unwrap_or_else(|| (reachability::message(&view, around), false));
+        let (message, is_relayed) =
+            unreachable.unwrap_or_else(|| (reachability::message(&view, around), false));
         if view.node(node).is_some_and(|node| node.status.message != message) {
             self.note(node, move |node| {
-node.status.message.clone_from(&message);
-node.status.is_relayed = is_relayed;
-});
+                node.status.message.clone_from(&message);
+                node.status.is_relayed = is_relayed;
+            });
         }
     }
 

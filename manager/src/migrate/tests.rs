@@ -79,7 +79,10 @@ fn a_tasks_cause_does_not_depend_on_names_or_output() {
         ("waiting for volume insufficient on n1, which is down", Some(Volume)),
         ("insufficient resources on 1 node", Some(Occupied)),
         ("no suitable node (host-mode port already in use on 2 nodes)", Some(Occupied)),
-        ("no suitable node (1 node not available; max replicas per node limit exceed)", Some(Occupied)),
+        (
+            "no suitable node (1 node not available; max replicas per node limit exceed)",
+            Some(Occupied),
+        ),
         ("port 80/tcp is in use by service 1", Some(Occupied)),
         ("all ports of tenant ann are in use", Some(Occupied)),
         ("No such image: web:1; hint: load it", Some(NoSuchImage)),
@@ -88,7 +91,10 @@ fn a_tasks_cause_does_not_depend_on_names_or_output() {
         ("task: non-zero exit (3): unhealthy: (500)", Some(Unhealthy)),
         ("task: out of memory (limit 8 MiB)", Some(OutOfMemory)),
         ("task: out of memory: the tenant's memory quota", Some(TenantOutOfMemory)),
-        ("task: out of memory (limit 1 GiB for all tasks of this node together): x", Some(NodeOutOfMemory)),
+        (
+            "task: out of memory (limit 1 GiB for all tasks of this node together): x",
+            Some(NodeOutOfMemory),
+        ),
         ("", None),
         ("tenant insufficient is suspended", None),
         ("no suitable node (unsupported platform on 1 node: missing insufficient)", None),
@@ -133,7 +139,9 @@ fn the_messages_of_updates_and_nodes_keep_their_meaning() {
     assert_eq!(update.failed_migration.as_deref(), Some("db"));
     let cause = "the node connects outbound, or a manager relays its traffic";
     let message = format!("mesh address [::1]:1 is unreachable: {cause}");
-    assert!(migrated(pb::NodeStatus { message, ..Default::default() }, texts::node_status).is_relayed);
+    assert!(
+        migrated(pb::NodeStatus { message, ..Default::default() }, texts::node_status).is_relayed
+    );
 }
 
 #[test]
@@ -222,7 +230,8 @@ fn an_unchanged_deploy_after_the_upgrade_changes_no_service_and_adds_no_revision
     let description = old_node(&["wasip3"], &[("skep.capabilities", names.as_str())]);
     let (meta, spec, status, role) = Default::default();
     let node = Node { id: Id::from_u128(2), meta, spec, description, status, role, seat: None };
-    let swarm = Cluster { id: Id::from_u128(1), meta: Meta::default(), spec: ClusterSpec::default() };
+    let swarm =
+        Cluster { id: Id::from_u128(1), meta: Meta::default(), spec: ClusterSpec::default() };
     let founding = entry([Object::Cluster(swarm), Object::Node(node)].map(Change::Create).into());
     let [mut old, mut replayed] = [Store::new(), Store::new()];
     for store in [&mut old, &mut replayed] {
@@ -234,7 +243,8 @@ fn an_unchanged_deploy_after_the_upgrade_changes_no_service_and_adds_no_revision
     // With the old forms in its fields, a spec has the bytes and the digest that 0.7.0 gave it.
     let port = PortConfig { name: "@127.0.0.1".to_owned(), ..PortConfig::default() };
     let platform = format!("wasip3+apps,interpreters,layers,{KEY_VALUE}");
-    let first = entry(deploy(&old.view(), port, &Workload::new(WorkloadKind::Http, &platform), &[]));
+    let first =
+        entry(deploy(&old.view(), port, &Workload::new(WorkloadKind::Http, &platform), &[]));
     old.apply(2, &first).unwrap();
     let read = entry_from_pb(pb::Entry { level: 10, ..entry_to_pb(&first) }).unwrap();
     for level in [10, TYPED_LEVEL] {
@@ -247,7 +257,8 @@ fn an_unchanged_deploy_after_the_upgrade_changes_no_service_and_adds_no_revision
 
     let (before, port) = (web(&upgraded), PortConfig::default());
     let port = PortConfig { host_ip: "127.0.0.1".parse().ok(), ..port };
-    let (fresh, imports) = (Workload::new(WorkloadKind::Http, "wasip3"), [KEY_VALUE, "interpreters", "layers"]);
+    let (fresh, imports) =
+        (Workload::new(WorkloadKind::Http, "wasip3"), [KEY_VALUE, "interpreters", "layers"]);
     let again = deploy(&upgraded.view(), port.clone(), &fresh, &imports);
     assert!(!again.iter().any(revision::is_recording), "{again:?}");
     upgraded.apply(3, &entry(again)).unwrap();

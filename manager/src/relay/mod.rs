@@ -74,12 +74,13 @@ impl Relay {
         let nodes = self.nodes.lock();
         let peer = nodes.get(&node).filter(|peer| peer.probes.is_unreachable())?;
         let is_relayed = peer.listener.as_ref().is_some_and(|sender| !sender.is_closed());
-let consequence = match is_relayed {
+        let consequence = match is_relayed {
             true => "the node connects outbound, or a manager relays its traffic",
             false => "other nodes cannot connect to its tasks",
         };
-        let message = format!("mesh address {} is unreachable: {consequence}", self.mesh_addr(node)?);
-Some((message, is_relayed))
+        let message =
+            format!("mesh address {} is unreachable: {consequence}", self.mesh_addr(node)?);
+        Some((message, is_relayed))
     }
 
     /// The nodes to probe now. Also forgets removed nodes.

@@ -215,7 +215,9 @@ fn description(hostname: &str) -> NodeDescription {
         hostname: hostname.to_owned(),
         cpus: NanoCpus(4_000_000_000),
         memory: Bytes::mib(16 << 10),
-        capabilities: BTreeSet::from(["wasip2", "trigger:command", "trigger:http"].map(str::to_owned)),
+        capabilities: BTreeSet::from(
+            ["wasip2", "trigger:command", "trigger:http"].map(str::to_owned),
+        ),
         ..Default::default()
     }
 }

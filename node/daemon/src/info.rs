@@ -30,7 +30,7 @@ impl Swarm {
             node_name: self.description().hostname.clone(),
             data_root: machine.data_dir.root().display().to_string(),
             listening: self.listening().descriptions,
-tls_listener: self.listening().tls.map(|address| address.to_string()),
+            tls_listener: self.listening().tls.map(|address| address.to_string()),
             cpus: self.description().cpus.0 / 1_000_000_000,
             memory_bytes: system::memory().0,
             os: self.description().os.clone(),

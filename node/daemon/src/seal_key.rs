@@ -20,7 +20,6 @@ use zeroize::Zeroizing;
 
 use crate::reload;
 
-
 type Bytes = Zeroizing<[u8; SealKey::LEN]>;
 
 /// The content of `--seal-key-file` as last loaded.

@@ -16,13 +16,13 @@ use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard, watch};
 use tonic::service::Routes as Services;
 
 use self::addressing::NodeAddresses;
-use crate::listen::Listening;
 use crate::config::NodeConfig;
 use crate::control::Service;
 use crate::data_directory::DataDirectory;
 use crate::identity::{
     Applicant, Identity, NodeKey, download_root, remote_address, request_certificate,
 };
+use crate::listen::Listening;
 use crate::member::{Member, Parts};
 use crate::plugin::{LocalManager, OwnManager, Plugin};
 use crate::remotes::Remotes;
@@ -91,7 +91,7 @@ impl Swarm {
             description.capabilities.insert(skep_api::capability::NO_EXEC.to_owned());
         }
         let (engine, kept) = (skep_runtime::engine_name(), machine.runtime.kept_engines());
-description.engine = skep_api::NodeEngine::new(&engine, &architectures, &kept);
+        description.engine = skep_api::NodeEngine::new(&engine, &architectures, &kept);
         // A spec may name a directory as the flag does, or by its real path.
         let stated = machine.config.allow_binds.iter().flat_map(std::path::absolute);
         let real = machine.binds.directories().iter().cloned();

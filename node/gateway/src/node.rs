@@ -283,7 +283,7 @@ impl Node {
                 engine: Engine {
                     engine_version: description.engine_version.clone(),
                     labels: description.engine_labels(),
-plugins: PLUGINS,
+                    plugins: PLUGINS,
                     skep_capabilities: capabilities(description),
                 },
                 tls_info: root.map(|root| root.of_node(description.issuer)).unwrap_or_default(),

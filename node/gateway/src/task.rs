@@ -226,7 +226,7 @@ mod tests {
             origin: Default::default(),
             job_iteration: 0,
             generic: Default::default(),
-node_labels: None,
+            node_labels: None,
             kill: None,
         }
     }

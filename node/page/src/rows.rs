@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use skep_api::{CollectMap, Error, Mode, Network, Node, NodeRole, STACK_LABEL, Service, Task, Time, TaskCause};
+use skep_api::{
+    CollectMap, Error, Mode, Network, Node, NodeRole, STACK_LABEL, Service, Task, TaskCause, Time,
+};
 use skep_wire::pb;
 
 /// All rows by their keys, each as the JSON that is sent.

@@ -84,7 +84,7 @@ impl Settings {
             udp: port.protocol == Protocol::Udp,
             host: port.mode == PublishMode::Host,
             name: port.name.clone(),
-address: port.host_ip,
+            address: port.host_ip,
         });
         let routes = RouteSpec::written(&spec.labels);
         let secrets = component.secrets.iter().map(SecretFile::of).collect();
@@ -129,7 +129,7 @@ fn apply(
             target: port.target,
             published: port.published,
             mode: if port.host { PublishMode::Host } else { PublishMode::Ingress },
-host_ip: port.address,
+            host_ip: port.address,
         };
         spec.endpoint.ports = after.ports.iter().map(config).collect();
     }

@@ -124,7 +124,7 @@ impl Image {
             (Self::Broken, Luck::Bad) => Some((chance.millis(0, 300), trap())),
             (Self::Sick, Luck::Bad) => {
                 let why = "task: non-zero exit (137): dockerexec: unhealthy container";
-let why = TaskError::new(why, None);
+                let why = TaskError::new(why, None);
                 Some((chance.millis(2_000, 40_000), Ending::Broken { code: 137, why }))
             }
             (Self::Exit, Luck::Bad) => Some((chance.millis(0, 20_000), Ending::Exited(0))),

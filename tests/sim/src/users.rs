@@ -98,8 +98,7 @@ fn create_service(
     let admitted = admit_create_service(view, spec, ids).map(|admitted| admitted.changes);
     let changes = admitted.map(|mut changes| {
         let kinds = [WorkloadKind::Http, WorkloadKind::Command];
-        let workload =
-            Workload::new(chance.pick(&kinds), "wasip2");
+        let workload = Workload::new(chance.pick(&kinds), "wasip2");
         for change in &mut changes {
             if let Change::Create(Object::Service(service)) = change {
                 service.workload = Some(workload.clone());

@@ -7,7 +7,10 @@ mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Assignments, AssignmentsKind, Digest, ExitInfo, Id, Node, Task, TaskReport, TaskState, TaskStatus, Time, TaskError};
+use skep_api::{
+    Assignments, AssignmentsKind, Digest, ExitInfo, Id, Node, Task, TaskError, TaskReport,
+    TaskState, TaskStatus, Time,
+};
 use skep_worker_core::{
     Contact, Ending, Kept, Observed, RECALL_AFTER, Run, Schedules, Step, WantedSet,
 };

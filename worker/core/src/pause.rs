@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use skep_api::{TaskState, TaskError};
+use skep_api::{TaskError, TaskState};
 
 use crate::{Observed, Run, Step, Wanted};
 
@@ -37,7 +37,7 @@ pub fn step_paused(wanted: Wanted<'_>, seen: &Observed, usual: Step) -> Step {
             // Cron runs are assigned to one start of a task.
             status.restarts += 1;
             let why = "restarting, because one of its volumes is being restored";
-Step::Hold(status.with_error(TaskError::new(why, None)))
+            Step::Hold(status.with_error(TaskError::new(why, None)))
         }
         Run::Stopped(_) | Run::Prepared | Run::Refused { .. } => Step::Hold(seen.status.clone()),
         Run::Idle => Step::Wait(None),

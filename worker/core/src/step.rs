@@ -38,7 +38,10 @@
 
 use std::time::Duration;
 
-use skep_api::{Assignment, ExitInfo, RestartCondition, RestartPolicy, TaskState, TaskStatus, Time, TaskCause, TaskError};
+use skep_api::{
+    Assignment, ExitInfo, RestartCondition, RestartPolicy, TaskCause, TaskError, TaskState,
+    TaskStatus, Time,
+};
 
 use crate::{HealthState, Withheld, is_standby};
 
@@ -212,7 +215,7 @@ impl Observed {
                 // A request handler exits cleanly when stopped, even if unhealthy.
                 let exit = if code == 0 { "" } else { &format!("non-zero exit ({code}): ") };
                 let why = format!("task: {exit}unhealthy: {}", self.health_said);
-let why = TaskError::new(why, TaskCause::Unhealthy);
+                let why = TaskError::new(why, TaskCause::Unhealthy);
                 Run::Ended { how: Ending::Broken { code, why }, at: now }
             }
             _ => Run::Stopped(Some(ExitInfo { code })),
@@ -468,9 +471,9 @@ impl Ending {
         match self {
             Self::Exited(0) => None,
             Self::Exited(code) => {
-let why = format!("task: non-zero exit ({code})");
-Some((*code, TaskError::new(why, TaskCause::Exited)))
-}
+                let why = format!("task: non-zero exit ({code})");
+                Some((*code, TaskError::new(why, TaskCause::Exited)))
+            }
             Self::Broken { code, why } => Some((*code, why.clone())),
         }
     }

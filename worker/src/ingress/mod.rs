@@ -43,7 +43,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
-use skep_api::{Assignment, CollectMap, DescriptorShares, NodeDescription, PortAddress, PortConfig, PortRoute, Protocol, RoutePorts, TrustedProxies, WorkloadKind, TaskError};
+use skep_api::{
+    Assignment, CollectMap, DescriptorShares, NodeDescription, PortAddress, PortConfig, PortRoute,
+    Protocol, RoutePorts, TaskError, TrustedProxies, WorkloadKind,
+};
 use skep_worker_core::WantedSet;
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};

@@ -10,7 +10,10 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use hyper::{Request, Response};
-use skep_api::{Assignment, CronOutcome, Digest, Durations, Error, OrderBy, Probe, StorageGrant, TaskState, TenantGrant, Time, TriggerGrant, WorkloadKind, TaskCause};
+use skep_api::{
+    Assignment, CronOutcome, Digest, Durations, Error, OrderBy, Probe, StorageGrant, TaskCause,
+    TaskState, TenantGrant, Time, TriggerGrant, WorkloadKind,
+};
 use skep_images::{ImageStore, RunnableImage, RunnablePart};
 use skep_runtime::{
     AppPart, Child, ChildRequest, Component, FileTree, HttpBody, ImageFiles, Outcome, Plan,
@@ -256,7 +259,8 @@ impl Engine for Sandboxes {
     fn progress(&self, image: &str) -> Option<(TaskCause, String)> {
         self.fetcher.progress(image).map(|text| (TaskCause::Downloading, text)).or_else(|| {
             let component = self.images.component(image)?.digest;
-            (!self.runtime.has_code(&component)).then(|| (TaskCause::Compiling, "compiling".to_owned()))
+            (!self.runtime.has_code(&component))
+                .then(|| (TaskCause::Compiling, "compiling".to_owned()))
         })
     }
 

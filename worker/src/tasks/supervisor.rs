@@ -25,7 +25,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{Assignment, AssignmentItem, Assignments, AssignmentsKind, Error, ErrorKind, HealthGrant, Id, Node, NodeConditions, Service, Task, TaskReport, TaskStatus, Time, WorkloadKind, TaskCause, TaskError};
+use skep_api::{
+    Assignment, AssignmentItem, Assignments, AssignmentsKind, Error, ErrorKind, HealthGrant, Id,
+    Node, NodeConditions, Service, Task, TaskCause, TaskError, TaskReport, TaskStatus, Time,
+    WorkloadKind,
+};
 use skep_runtime::{Outcome, lock_secret};
 use skep_store::NodeStores;
 use skep_worker_core::{

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use skep_api::{Mode, RoutePorts, Service, Task, TaskState, UpdateState, TaskCause};
+use skep_api::{Mode, RoutePorts, Service, Task, TaskCause, TaskState, UpdateState};
 use skep_wire::pb;
 
 /// How long a state must last to be reported, so that a program that fails as it starts is not
@@ -175,7 +175,8 @@ impl Observed {
         for pb::RouteStatus { host, path, certificate, errors, closed_ports, .. } in &self.routes {
             let https = if certificate.is_empty() { 0 } else { https };
             for (scheme, port) in [("http", http), ("https", https)] {
-                let is_closed = closed_ports.contains(&port.into()) || task.status.closed_ports.contains(&port);
+                let is_closed =
+                    closed_ports.contains(&port.into()) || task.status.closed_ports.contains(&port);
                 if port != 0 && !is_closed {
                     states.push(format!("has the route {scheme}://{host}:{port}{path}"));
                 }

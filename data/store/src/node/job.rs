@@ -104,9 +104,7 @@ impl Job {
     }
 
     fn send(home: StoreHome, job: pb::SendStore) -> StoreResult<Self> {
-        let successor = job
-            .successor
-            .map(|to| record(&to.id, to.node.parse().map_err(failed)?));
+        let successor = job.successor.map(|to| record(&to.id, to.node.parse().map_err(failed)?));
         Ok(Self::Send { store: record(&job.id, home)?, successor: successor.transpose()? })
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{App, AppComponent, Device, Service, ServiceSpec, ImageContent};
+use skep_api::{App, AppComponent, Device, ImageContent, Service, ServiceSpec};
 
 use crate::query::constraint::all_hold;
 use crate::query::devices;
@@ -34,7 +34,7 @@ pub fn note_interfaces(view: &View, changes: &mut [Change], imports: impl Fn(&st
                 let old = view.service(service.id).filter(|old| old.spec.task == service.spec.task);
                 needed.retain(|name| old.is_none_or(|old| !runs_without(view, old, name)));
                 workload.capabilities = needed.into_iter().map(str::to_owned).collect();
-workload.content = ImageContent::of(&imports);
+                workload.content = ImageContent::of(&imports);
             }
         }
     }
@@ -233,7 +233,10 @@ mod tests {
         deploy(&mut swarm, WorkloadKind::Http, "wasip2", &[KEY_VALUE]);
         deploy(&mut swarm, WorkloadKind::Http, "wasip2", &[KEY_VALUE, LATER]);
         let workload = swarm.view().service_named("web").unwrap().workload.clone().unwrap();
-        assert_eq!([KEY_VALUE, LATER].map(|name| workload.capabilities.contains(name)), [true, false]);
+        assert_eq!(
+            [KEY_VALUE, LATER].map(|name| workload.capabilities.contains(name)),
+            [true, false]
+        );
     }
 
     #[test]

@@ -19,7 +19,7 @@ pub(crate) fn reason(view: &View, task: &Task) -> Option<TaskError> {
     let restored = service.filter(|service| is_restoring(view, service));
     let restored = restored.map(|_| TaskError::new("its stack is being restored", None));
     let of_volume = || moves::reason(view, task).or_else(|| contest(view, task));
-restored.or_else(|| Some(TaskError::new(of_volume()?, TaskCause::Volume)))
+    restored.or_else(|| Some(TaskError::new(of_volume()?, TaskCause::Volume)))
 }
 
 /// Why a restored state cannot tell which copy of a volume `task` must use.

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use skep_api::{Access, Authority, Cluster, Config, Deed, Generic, Id, Image, Meta, Network, Node, PortConfig, Secret, Service, Task, TaskAddress, TaskState, TaskStatus, Time, FrozenLabels};
+use skep_api::{
+    Access, Authority, Cluster, Config, Deed, FrozenLabels, Generic, Id, Image, Meta, Network,
+    Node, PortConfig, Secret, Service, Task, TaskAddress, TaskState, TaskStatus, Time,
+};
 
 /// The most changes per Raft entry, as in Swarm: an entry must be small enough to send and apply at
 /// once.

@@ -4,7 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{ConfigRef, ConfigSpec, EndpointMode, FileTarget, Generic, Id, LogDriver, Mode, Mount, MountKind, NetworkAttachment, NetworkSpec, PortConfig, Preference, Protocol, PublishMode, RestartCondition, SecretBytes, SecretRef, SecretSpec, ServiceSpec, TaskState, UpdateConfig, UpdateFailureAction, UpdateOrder, standalone, TaskCause, TaskError};
+use skep_api::{
+    ConfigRef, ConfigSpec, EndpointMode, FileTarget, Generic, Id, LogDriver, Mode, Mount,
+    MountKind, NetworkAttachment, NetworkSpec, PortConfig, Preference, Protocol, PublishMode,
+    RestartCondition, SecretBytes, SecretRef, SecretSpec, ServiceSpec, TaskCause, TaskError,
+    TaskState, UpdateConfig, UpdateFailureAction, UpdateOrder, standalone,
+};
 
 pub(crate) fn service_spec(name: &str, settings: &[&str]) -> ServiceSpec {
     let mut spec = ServiceSpec { name: name.to_owned(), ..ServiceSpec::default() };

@@ -6,7 +6,7 @@
 use skep_api::{Id, Service, UpdateFailureAction, Workload};
 
 use crate::query::depends_on;
-use crate::state::{Change, Object, RollbackWorkload, View, KeptWorkload};
+use crate::state::{Change, KeptWorkload, Object, RollbackWorkload, View};
 
 /// Adds a record for each update in `changes` that changes a workload and may roll back.
 pub fn note_rollback_workloads(view: &View, changes: &mut Vec<Change>) {
@@ -22,10 +22,8 @@ pub fn note_rollback_workloads(view: &View, changes: &mut Vec<Change>) {
         let known = view.get::<RollbackWorkload>(&next.id.to_string());
         let is_recorded = earlier.and(known).is_some_and(|record| record.image == *image);
         let workload = stored.workload.as_ref().filter(|_| may_roll_back && !is_recorded)?;
-        let record = RollbackWorkload {
-            image: image.clone(),
-            workload: KeptWorkload(workload.clone()),
-        };
+        let record =
+            RollbackWorkload { image: image.clone(), workload: KeptWorkload(workload.clone()) };
         Some(view.put_record(&next.id.to_string(), &stored.meta.stack, &record))
     });
     let records: Vec<_> = records.collect();

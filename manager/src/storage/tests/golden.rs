@@ -11,7 +11,10 @@ use std::path::PathBuf;
 use prost::Message;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
-use skep_api::{Access, AccessSpec, Author, Authority, Deed, Digest, Image, ImageInfo, Role, RootCa, RootRotation, StoreGroup, StoreRecord, SwarmSettings, Tenant, WorkloadKind, StoreHome};
+use skep_api::{
+    Access, AccessSpec, Author, Authority, Deed, Digest, Image, ImageInfo, Role, RootCa,
+    RootRotation, StoreGroup, StoreHome, StoreRecord, SwarmSettings, Tenant, WorkloadKind,
+};
 use skep_manager_core::{FEATURE_LEVEL, Store};
 
 use super::*;
@@ -60,7 +63,8 @@ fn access() -> Access {
         name: "ann".to_owned(),
         role: Role::Operator,
         stack: Some("shop".to_owned()),
-        templates: Vec::new(), proof: Digest([12; 32]),
+        templates: Vec::new(),
+        proof: Digest([12; 32]),
         expires_at: Some(Time::from_secs(99)),
     };
     Access { id: Id::from_u128(8), meta: Meta::default(), spec }
@@ -275,7 +279,8 @@ fn all_entries() -> Vec<Entry> {
     ];
     let records =
         records.into_iter().chain(private_records()).chain(level_9_records()).chain(loan_records());
-    let records = records.chain(level_10_records()).chain(level_11_records()).chain(typed_fields::changes());
+    let records =
+        records.chain(level_10_records()).chain(level_11_records()).chain(typed_fields::changes());
     let changes = changes.chain([used]).chain(records).chain([Change::Level(FEATURE_LEVEL)]);
     let last = Entry { time: Time::from_secs(50), changes: changes.collect() };
     applied.chain([last]).collect()

@@ -167,8 +167,7 @@ impl Sim {
                 replication::admit_reporter(&self.view(), link.node).map(|()| String::new())?
             }
         };
-        let outcome =
-            self.judge(StoreReport::new(home, disk_key.as_bytes(), stores)).await?;
+        let outcome = self.judge(StoreReport::new(home, disk_key.as_bytes(), stores)).await?;
         if home == StoreHome::Group {
             self.write(|view, _| Ok(Vec::from_iter(replication::end_survey(view)))).await?;
         }

@@ -84,8 +84,10 @@ impl World {
         let homes = [to.home, plan.placement.replaced().unwrap_or(to).home];
         let home = self.chance.pick(&homes);
         if step == Step::Reserve {
-            let members =
-                replication::holders(&self.log.view(), StoreRecord { id: to.id, home: StoreHome::Group });
+            let members = replication::holders(
+                &self.log.view(),
+                StoreRecord { id: to.id, home: StoreHome::Group },
+            );
             self.lagging = self.chance.any(&members);
         }
         if step == Step::Commit && homes.contains(&StoreHome::Group) && self.fails(400) {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use skep_api::{Assignment, TaskState, Time, TaskError};
+use skep_api::{Assignment, TaskError, TaskState, Time};
 
 use super::job::Member;
 use crate::{HealthState, Run, Step, Wanted, step};
@@ -24,7 +24,7 @@ pub(super) enum Order {
 pub(super) fn next(member: &Member<'_>, order: Order, note: &str, now: Time) -> Option<Step> {
     let (seen, state) = (member.seen, member.seen.status.state);
     let note = &TaskError::new(note, None);
-let show = |error: &TaskError, until| match seen.status.err == error.text {
+    let show = |error: &TaskError, until| match seen.status.err == error.text {
         true => Step::Wait(until),
         false => Step::Report(seen.troubled(state, error, now)),
     };

@@ -17,7 +17,10 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use skep_api::{Assignment, AssignmentItem, CollectMap, GrantExtension, Id, Node, OrderBy, Service, Slot, SlotGrant, Task, TaskState, TaskStatus, Time, Verdict, TaskError};
+use skep_api::{
+    Assignment, AssignmentItem, CollectMap, GrantExtension, Id, Node, OrderBy, Service, Slot,
+    SlotGrant, Task, TaskError, TaskState, TaskStatus, Time, Verdict,
+};
 
 use self::choice::{Choice, Member};
 use super::{Affected, WantedSet};
@@ -157,8 +160,7 @@ impl WantedSet {
             let since = before.active.get(&id).copied().flatten().unwrap_or(now);
             Some((id, (state == TaskState::Running).then_some(since)))
         });
-        let failed =
-            members.iter().find(|it| it.seen.status.verdict == Some(Verdict::RolledBack));
+        let failed = members.iter().find(|it| it.seen.status.verdict == Some(Verdict::RolledBack));
         let failed = failed.map(|it| (it.grant.version, it.seen.status.error()));
         let takes_over = |newest: &Member<'_>| {
             chosen == Some(Choice::Task(newest.task.task))

@@ -136,7 +136,11 @@ impl Listeners {
     }
 }
 
-fn with(node: &NodeDescription, route_ports: RoutePorts, errors: &[(u16, String)]) -> NodeDescription {
+fn with(
+    node: &NodeDescription,
+    route_ports: RoutePorts,
+    errors: &[(u16, String)],
+) -> NodeDescription {
     let closed_route_ports = errors.iter().map(|(port, _)| *port).collect();
     NodeDescription { route_ports, route_error: joined(errors), closed_route_ports, ..node.clone() }
 }

@@ -4,7 +4,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{Assignment, Error, GrantExtension, HealthGrant, Id, Task, TaskState, Verdict, WorkloadKind, TaskError};
+use skep_api::{
+    Assignment, Error, GrantExtension, HealthGrant, Id, Task, TaskError, TaskState, Verdict,
+    WorkloadKind,
+};
 use skep_runtime::{Outcome, Output, Plan};
 use skep_worker_core::{Cause, Pressure, Run, shortened_grace};
 use tokio::sync::{mpsc, watch};
@@ -62,7 +65,8 @@ impl<E: Engine> Supervisor<E> {
         }
         let granted = plan::granted(task, &self.wanted);
         if let Err(error) = self.parts.check_data(task, &granted) {
-            let (why, at) = (TaskError::of_node(&error, &self.parts.conditions), crate::clock::steady());
+            let (why, at) =
+                (TaskError::of_node(&error, &self.parts.conditions), crate::clock::steady());
             entry.seen.run = Run::Refused { why, cause: Cause::Missing, at };
             return;
         }

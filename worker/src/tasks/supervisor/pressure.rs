@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skep_api::{Id, Task, Time, TaskCause, TaskError};
+use skep_api::{Id, Task, TaskCause, TaskError, Time};
 
 use super::faults::EARLY_INTERVAL;
 use super::{Entry, Supervisor};
@@ -53,7 +53,7 @@ impl Entry {
         let failing = self.requests.are_failing().then_some("most of its requests fail");
         let all = all.filter(|text| !text.is_empty()).chain(failing);
         let text = all.collect::<Vec<_>>().join("; ");
-let cause = (!self.mismatch.is_empty()).then_some(TaskCause::WrongTarget);
-self.seen.notice = TaskError { text, cause, ..ports };
+        let cause = (!self.mismatch.is_empty()).then_some(TaskCause::WrongTarget);
+        self.seen.notice = TaskError { text, cause, ..ports };
     }
 }

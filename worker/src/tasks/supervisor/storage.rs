@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use skep_api::{Id, Service, Task, TaskState, TaskCause};
+use skep_api::{Id, Service, Task, TaskCause, TaskState};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::mpsc;
 

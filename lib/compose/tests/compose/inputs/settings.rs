@@ -22,7 +22,7 @@ fn a_host_address_survives_merging_printing_and_recovery() {
         let stack = deploy(&texts, &[]).unwrap();
         let ports = stack.services[0].endpoint.ports.iter();
         let at = |addr: Option<_>| addr.map(|addr| format!("@{addr}")).unwrap_or_default();
-let ports: Vec<_> = ports.map(|it| format!("{}{}", it.published, at(it.host_ip))).collect();
+        let ports: Vec<_> = ports.map(|it| format!("{}{}", it.published, at(it.host_ip))).collect();
         assert_eq!(
             ports,
             ["0@127.0.0.3", "79", "81@127.0.0.1", "81@127.0.0.2", "82@127.0.0.1", "83@::1"]

@@ -66,7 +66,12 @@ pub fn explain_service(view: &View, service: &Service, now: Time) -> Explanation
         Some(server) => server_egress(view, service.id, server),
         None => egress(view, service.id, networks(&service.spec), settings.egress.as_deref()),
     };
-    Explanation { tasks, update: update::lines(view, service, now), is_update_delayed: update::is_delayed(view, service, now), egress: egress.describe() }
+    Explanation {
+        tasks,
+        update: update::lines(view, service, now),
+        is_update_delayed: update::is_delayed(view, service, now),
+        egress: egress.describe(),
+    }
 }
 
 /// Explains a task. The result may be empty.

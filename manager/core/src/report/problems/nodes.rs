@@ -46,7 +46,7 @@ pub(super) fn problems(view: &View, node: &Node, now: Time) -> Vec<Problem> {
         problems.push(problem.with_command("skep node ls"));
     }
     let error = &node.description.route_error;
-if !error.is_empty() {
+    if !error.is_empty() {
         let problem = Problem::new("port-closed", &id, name, error, now);
         problems.push(problem.with_command("skep route ls"));
     }

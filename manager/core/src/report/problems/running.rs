@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{Id, Service, Task, Time, TaskCause};
+use skep_api::{Id, Service, Task, TaskCause, Time};
 
 use crate::query::in_shell;
 use crate::query::targets::state::runs;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use skep_api::{Id, Node, Record, StoreIdentity, StoreRecord, StoreHome};
+use skep_api::{Id, Node, Record, StoreHome, StoreIdentity, StoreRecord};
 
 /// A store's directory on a node that no store record points at.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

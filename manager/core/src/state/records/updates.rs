@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use skep_api::{Need, Record, RequestOutcomes, SpecVersion, Time, Workload, WorkloadKind, ImageContent};
+use skep_api::{
+    ImageContent, Need, Record, RequestOutcomes, SpecVersion, Time, Workload, WorkloadKind,
+};
 
 /// An update that is not over, stored under its service's ID.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -77,7 +79,9 @@ struct StoredWorkload {
 }
 
 impl From<StoredWorkload> for KeptWorkload {
-    fn from(StoredWorkload { is_http, wasi, needs, capabilities, content }: StoredWorkload) -> Self {
+    fn from(
+        StoredWorkload { is_http, wasi, needs, capabilities, content }: StoredWorkload,
+    ) -> Self {
         let kind = if is_http { WorkloadKind::Http } else { WorkloadKind::Command };
         Self(Workload { kind, wasi, capabilities, content, needs: Need::of(&needs) })
     }

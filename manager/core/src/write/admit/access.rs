@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{Access, AccessSpec, Error, ErrorKind, Id, IdGen, Meta, Result, Role, STACK_LABEL, Time};
+use skep_api::{
+    Access, AccessSpec, Error, ErrorKind, Id, IdGen, Meta, Result, Role, STACK_LABEL, Time,
+};
 
 use super::{Admitted, name};
 use crate::state::{Change, Key, Object, View, not_found};
@@ -96,7 +98,8 @@ mod tests {
             name: name.to_owned(),
             role: Role::Viewer,
             stack: None,
-            templates: Vec::new(), proof: Digest([proof; 32]),
+            templates: Vec::new(),
+            proof: Digest([proof; 32]),
             expires_at: expires_at.map(Time::from_secs),
         }
     }

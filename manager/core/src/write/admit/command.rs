@@ -13,7 +13,11 @@
 #[cfg(test)]
 mod tests;
 
-use skep_api::{Availability, EndpointSpec, Error, Healthcheck, Id, IdGen, Mode, MountKind, Node, NodeState, OrderBy, RestartCondition, Result, Service, ServiceOptions, ServiceSpec, Slot, StoreScope, Task, TaskState, Workload, WorkloadKind};
+use skep_api::{
+    Availability, EndpointSpec, Error, Healthcheck, Id, IdGen, Mode, MountKind, Node, NodeState,
+    OrderBy, RestartCondition, Result, Service, ServiceOptions, ServiceSpec, Slot, StoreScope,
+    Task, TaskState, Workload, WorkloadKind,
+};
 
 use super::{name, service};
 use crate::query::constraint::all_hold;
@@ -140,8 +144,7 @@ fn check_call(service: &Service, call: &str) -> Result<()> {
         ))
         .hint("pass large values through standard input or a volume"));
     }
-    let is_app =
-        |it: &Workload| it.is_handler() || it.is_interpreted();
+    let is_app = |it: &Workload| it.is_handler() || it.is_interpreted();
     if service.workload.as_ref().is_some_and(is_app) {
         let name = &service.spec.name;
         return Err(refused(format!(

@@ -10,7 +10,7 @@
 //! They are stored beside the user's settings, in a task label that the API does not show. So they
 //! return with a rollback, and the next image's defaults replace them.
 
-use skep_api::{ComponentSpec, Result, ServiceSpec, WorkloadKind, excerpt};
+use skep_api::{ComponentSpec, Result, ServiceSpec, excerpt};
 
 use super::{limits, reference, spec};
 use crate::state::image_defaults::ImageDefaults;
@@ -119,7 +119,8 @@ mod tests {
         spec.task.component.healthcheck = Some(check("CMD ./check.sh", 0));
         let mut service = skep_api::Service::new(skep_api::Id::from_u128(1), spec);
         for (kind, is_admitted) in [(WorkloadKind::Command, true), (WorkloadKind::Http, false)] {
-            let (content, plain) = (skep_api::ImageContent::Interpreted, skep_api::Workload::new(kind, "wasip3"));
+            let (content, plain) =
+                (skep_api::ImageContent::Interpreted, skep_api::Workload::new(kind, "wasip3"));
             service.workload = Some(skep_api::Workload { content, ..plain });
             assert!(crate::runs_in_shell(&service));
             assert_eq!(crate::admit_shell_use(&view, &service).is_ok(), is_admitted);

@@ -117,7 +117,8 @@ mod tests {
             name: "ci".into(),
             role: Role::Admin,
             stack: Some("shop".into()),
-            templates: Vec::new(), proof: Digest([0; 32]),
+            templates: Vec::new(),
+            proof: Digest([0; 32]),
             expires_at: None,
         };
         let access = Access { id: Id::from_u128(2), meta: Meta::default(), spec };

@@ -236,7 +236,7 @@ pub(super) fn requested_rollback(slots: u64) -> UpdateStatus {
         started_at: Time::ZERO,
         completed_at: None,
         message: "manually requested rollback".to_owned(),
-failed_migration: None,
+        failed_migration: None,
         slots,
     }
 }

@@ -144,7 +144,8 @@ mod tests {
                 name: name.into(),
                 role: Role::Admin,
                 stack: None,
-                templates: Vec::new(), proof,
+                templates: Vec::new(),
+                proof,
                 expires_at: None,
             };
             let mut changes =

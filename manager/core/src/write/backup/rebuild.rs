@@ -21,7 +21,10 @@ mod pins;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Availability, CollectMap, Error, ErrorKind, Id, IdGen, Node, NodeRole, NodeState, OrderBy, Result, StorageGrant, StoreRecord, TaskState, excerpt, map_of, StoreHome};
+use skep_api::{
+    Availability, CollectMap, Error, ErrorKind, Id, IdGen, Node, NodeRole, NodeState, OrderBy,
+    Result, StorageGrant, StoreHome, StoreRecord, TaskState, excerpt, map_of,
+};
 
 pub(crate) use self::hold::Hold;
 use super::coverage::may_run_on;

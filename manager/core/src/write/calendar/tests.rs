@@ -21,8 +21,7 @@ const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
 
 fn swarm() -> Cluster {
-    let mut swarm = cluster("wait 1800000000\nnode n1");
-    swarm
+    cluster("wait 1800000000\nnode n1")
 }
 
 fn plus(time: Time, seconds: i64) -> Time {
@@ -72,7 +71,8 @@ fn admit_token(swarm: &mut Cluster, name: &str, lifetime: i64) -> Vec<Change> {
         name: name.to_owned(),
         role: Role::Viewer,
         stack: None,
-        templates: Vec::new(), proof: Digest([name.as_bytes()[0]; 32]),
+        templates: Vec::new(),
+        proof: Digest([name.as_bytes()[0]; 32]),
         expires_at: Some(plus(date(swarm), lifetime)),
     };
     admit_create_access(&swarm.view(), spec, swarm.now, &mut swarm.ids).unwrap().changes

@@ -16,7 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::RangeInclusive;
 
-use skep_api::{EndpointMode, Id, Network, PortConfig, Protocol, PublishMode, Service, Task, TaskAddress, VirtualIp, TaskCause, TaskError};
+use skep_api::{
+    EndpointMode, Id, Network, PortConfig, Protocol, PublishMode, Service, Task, TaskAddress,
+    TaskCause, TaskError, VirtualIp,
+};
 
 use super::subnet::given_out;
 use crate::query::live::connectivity;
@@ -99,7 +102,7 @@ pub(crate) fn allocate_tasks(view: &View) -> Allocation {
             Ok(given) => allocation.given.push((task.id, given)),
             Err(shortage) => {
                 let error = TaskError::new(shortage.to_string(), shortage.cause());
-let status = task.status.clone().with_error(error);
+                let status = task.status.clone().with_error(error);
                 if status != task.status {
                     allocation.refused.push(Change::TaskStatus { task: task.id, status });
                 }
@@ -245,8 +248,7 @@ impl<'a> Chooser<'a> {
             let mut own = tenant.policy.ports.iter().flat_map(|(first, last)| *first..=*last);
             let port =
                 own.find(|port| is_free(*port) && !crate::SWARM_PORTS.contains(&(protocol, *port)));
-            let none =
-                || Shortage::TenantPorts(tenant.name.clone());
+            let none = || Shortage::TenantPorts(tenant.name.clone());
             self.ports.extend(port.map(|port| (protocol, port)));
             return port.ok_or_else(none);
         }

@@ -6,7 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Compat, Id, Node, PortConfig, Protocol, Service, ServiceSpec, Task, Workload, TaskCause};
+use skep_api::{
+    Compat, Id, Node, PortConfig, Protocol, Service, ServiceSpec, Task, TaskCause, Workload,
+};
 
 use super::candidate::Candidates;
 use crate::query::constraint::Constraint;

@@ -20,7 +20,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use skep_api::{Generic, Id, Node, OrderBy, PortConfig, Service, SpecVersion, Task, TaskState, TaskStatus, Time, FrozenLabels, TaskCause, TaskError};
+use skep_api::{
+    FrozenLabels, Generic, Id, Node, OrderBy, PortConfig, Service, SpecVersion, Task, TaskCause,
+    TaskError, TaskState, TaskStatus, Time,
+};
 
 use super::affinity::{Affinity, Pin};
 use super::candidate::Candidates;
@@ -242,7 +245,9 @@ impl<'a> Pass<'a, '_> {
                 want.outdated = nodes;
                 let left = self.spread(vec![waiting], want).pop();
                 want.outdated.clear();
-                left.into_iter().for_each(|waiting| self.wait(waiting, reason.clone(), Some(TaskCause::Volume)));
+                left.into_iter().for_each(|waiting| {
+                    self.wait(waiting, reason.clone(), Some(TaskCause::Volume))
+                });
             }
             Pin::Free => return Some(waiting),
         }

@@ -80,7 +80,7 @@ pub(crate) fn begin(view: &View, service: &Service, now: Time) -> Vec<Change> {
         started_at: now,
         completed_at: None,
         message: staged.unwrap_or_else(|| "update in progress".to_owned()),
-failed_migration: None,
+        failed_migration: None,
         slots,
     };
     if !is_due {

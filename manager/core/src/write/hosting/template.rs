@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{Error, ErrorKind, Result, Role, Time, excerpt, AccessSpec};
+use skep_api::{AccessSpec, Error, ErrorKind, Result, Role, Time, excerpt};
 
 use super::invitation::check_name_is_available;
 use crate::state::{Change, Invitation, TenantTemplate, View, refused};
@@ -96,7 +96,8 @@ pub fn check_provisioner_request(
     if existing.is_some() {
         return Ok(());
     }
-    if !request.settings.get(TEMPLATE).is_some_and(|template| provisioner.allows_template(template)) {
+    if !request.settings.get(TEMPLATE).is_some_and(|template| provisioner.allows_template(template))
+    {
         return Err(denied("creates tenants only from its templates".to_owned())
             .hint("pass `--template NAME`; `skep tenant template ls` lists them"));
     }

@@ -3,7 +3,10 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use skep_api::{Bytes, Digest, ImageInfo, Quota, SwarmSettings, Tenant, Time, WorkloadKind, AccessSpec, Role};
+use skep_api::{
+    AccessSpec, Bytes, Digest, ImageInfo, Quota, Result, Role, SwarmSettings, Tenant, Time,
+    WorkloadKind,
+};
 
 use super::*;
 use crate::state::{SharedImages, StackExpiry};
@@ -186,7 +189,14 @@ fn a_provisioner_uses_its_templates_and_sets_no_policy() {
     }
     put(&mut swarm, "plain", "").unwrap();
     swarm.run("secret shop_key");
-    let provisioner = AccessSpec { name: "portal".to_owned(), role: Role::Provisioner, stack: None, templates: vec!["class".to_owned()], proof: Digest([2; 32]), expires_at: None };
+    let provisioner = AccessSpec {
+        name: "portal".to_owned(),
+        role: Role::Provisioner,
+        stack: None,
+        templates: vec!["class".to_owned()],
+        proof: Digest([2; 32]),
+        expires_at: None,
+    };
     for (name, text, refusal) in [
         ("new", "template=class", ""),
         ("in-class", "suspended=true", ""),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{Id, IdGen, Node, Result, StoreGroup, StoreRecord, StoreHome};
+use skep_api::{Id, IdGen, Node, Result, StoreGroup, StoreHome, StoreRecord};
 use skep_data_core::recovery::{self, Survivor};
 
 use super::members::nominees;

@@ -139,7 +139,8 @@ fn a_wildcard_and_a_host_under_it_need_a_caller_who_sees_both() {
 fn a_route_fails_while_all_its_weights_are_zero() {
     for (other, errors) in [(0, 1), (1, 0)] {
         let route = |weight| format!(r#"label=skep.routes:{{"host":"a.test","weight":{weight}}}"#);
-        let view = swarm((443, ""), &format!("svc a {}\nsvc b {}\nrun", route(0), route(other))).view();
+        let view =
+            swarm((443, ""), &format!("svc a {}\nsvc b {}\nrun", route(0), route(other))).view();
         assert_eq!(route_statuses(&view, &view)[0].errors.len(), errors);
     }
 }

@@ -1,6 +1,6 @@
 //! The admission of a store's first use, adoption, move and removal.
 
-use skep_api::{Error, ErrorKind, Id, Node, Result, StoreRecord, StoreHome};
+use skep_api::{Error, ErrorKind, Id, Node, Result, StoreHome, StoreRecord};
 
 use super::StoreName;
 use super::copies::{Ownership, host_name};
@@ -154,7 +154,8 @@ impl StoreName {
                 .hint("copy its data with `skep store export` and `skep store import`"));
         }
         [record.home, home]
-            .into_iter().filter_map(StoreHome::node)
+            .into_iter()
+            .filter_map(StoreHome::node)
             .try_for_each(|node| crate::query::held::check(view, node))?;
         self.admit_put(view, StoreRecord { home, ..record }, Some(record))?;
         let meta = view.record_meta::<StoreRecord>(&self.to_string());

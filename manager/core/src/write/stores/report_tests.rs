@@ -65,7 +65,8 @@ impl Swarm {
         let mut report = StoreReport::new(self.node(host).into(), disk.as_bytes(), owned(stores));
         self.0.apply(report.admit_rejoin(&self.view()));
         let rivals = report.rivals(&self.view());
-        let probed = responding.iter().map(|(host, stores)| (self.node(host).into(), owned(stores)));
+        let probed =
+            responding.iter().map(|(host, stores)| (self.node(host).into(), owned(stores)));
         report.probed = probed.filter(|(node, _)| rivals.contains(node)).collect();
         for held in report.adoptions(&self.view()) {
             self.0.apply(report.admit_adoption(&self.view(), held).unwrap());
@@ -461,7 +462,8 @@ fn a_report_is_bounded() {
     ] {
         let others = (0..unlisted).map(|_| HeldStore { id: swarm.0.ids.next(), ..held.clone() });
         let stores = others.chain([held.clone()]).collect();
-        let checked = StoreReport::new(swarm.node("n1").into(), b"", stores).check_limits(&swarm.view());
+        let checked =
+            StoreReport::new(swarm.node("n1").into(), b"", stores).check_limits(&swarm.view());
         assert_eq!(checked.err().map(|error| error.message).as_deref(), error);
     }
 }

@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Id, IdGen, Node, Service, Task, TaskCause, TaskState, Time, TaskError};
+use skep_api::{Id, IdGen, Node, Service, Task, TaskCause, TaskError, TaskState, Time};
 
 use super::quota::{QuotaUse, add, check_growth, task_cost};
 use crate::query::tasks::may_run;
@@ -95,7 +95,8 @@ impl<'a> Budget<'a> {
         let used = self.0.get_or_insert_with(|| held(view)).entry(&tenant.name).or_default();
         let mut wanted = used.clone();
         add(&mut wanted, view.spec_of(task).into_iter().flat_map(|spec| task_cost(spec)));
-        check_growth(tenant, used, &wanted).map_err(|it| TaskError::new(it.message, TaskCause::Quota))?;
+        check_growth(tenant, used, &wanted)
+            .map_err(|it| TaskError::new(it.message, TaskCause::Quota))?;
         *used = wanted;
         Ok(())
     }

@@ -86,7 +86,8 @@ pub(super) fn changes() -> Vec<Change> {
         "image": "local:1", "is_http": true, "platform": "wasip3", "needs": [],
         "capabilities": [KEY_VALUE], "content": "interpreted",
     });
-    let port = json!({"protocol": "Tcp", "published": 82, "target": 80, "name": "", "host_ip": "::1"});
+    let port =
+        json!({"protocol": "Tcp", "published": 82, "target": 80, "name": "", "host_ip": "::1"});
     let retained = json!({"entries": [{"versions": [0], "egress": null, "ports": [port]}]});
     let records = [
         record(format!("rollback-workload/{}", service.id), &workload),

@@ -121,7 +121,7 @@ fn an_unreachable_node_is_a_problem_unless_its_traffic_is_relayed() {
         let mut swarm = current(&format!("node n1 {state}"));
         let mut node = swarm.view().find_node("n1").unwrap().clone();
         node.status.message = format!("mesh address [::1]:1 is unreachable: {cause}");
-node.status.is_relayed = cause == relayed;
+        node.status.is_relayed = cause == relayed;
         swarm.apply(vec![Change::Update(Object::Node(node))]);
         assert_eq!(shown(&swarm), expected, "{state} {cause}");
     }

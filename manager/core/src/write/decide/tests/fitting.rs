@@ -33,8 +33,7 @@ fn behaviour_71_a_branch_that_alone_has_room_takes_all() {
 fn describe_nodes(cluster: &mut Cluster, platform: &str, nodes: &[(&str, &[&str])]) {
     let view = cluster.view();
     let web = view.service_named("web").expect("web").clone();
-    let workload =
-        Workload::new(WorkloadKind::Command, platform);
+    let workload = Workload::new(WorkloadKind::Command, platform);
     let mut changes =
         vec![Change::Update(Object::Service(Service { workload: Some(workload), ..web }))];
     for (name, platforms) in nodes {
