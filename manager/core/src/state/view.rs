@@ -572,7 +572,7 @@ mod tests {
             let spec = NetworkSpec { name: name.to_owned(), ..NetworkSpec::default() };
             let id = Id::from_u128(raw);
             let network = Network { id, meta: Meta::default(), spec, subnet: String::new() };
-            cluster.apply(vec![Change::Create(Object::Network(network))]);
+            cluster.apply(vec![crate::Change::Create(Object::Network(network))]);
         }
         let view = cluster.view();
         let name = |found: Result<&Network, Error>| match found {

@@ -67,11 +67,8 @@ impl ImageDefaults {
 
 #[cfg(test)]
 mod tests {
-    use skep_api::{DirSource, Grant};
+    use skep_api::{DirSource, Grant, Healthcheck, WorkloadKind};
 
-    use skep_api::Healthcheck;
-
-    use super::*;
     use crate::state::image_defaults::ImageDefaults;
     use crate::tests::{cluster, service_spec};
     use crate::{admit_create_service, grant};
