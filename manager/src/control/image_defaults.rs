@@ -80,7 +80,7 @@ impl Inner {
                 }
             }
         }
-        reasons.extend(defaults.store(&self.group.reader().view(), workload.kind, spec));
+        reasons.extend(defaults.store(spec));
         let warning = |reason| format!("service {}: the image's {reason}", spec.name);
         reasons.into_iter().map(warning).collect()
     }

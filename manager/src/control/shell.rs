@@ -66,14 +66,13 @@ impl Inner {
             let mut written = changes.iter().filter_map(Change::written_service);
             written.find(|it| it.spec.name == spec.name).or_else(|| view.service_named(&spec.name))
         });
-        services.filter_map(|it| health_script_warning(&view, has_shell, it)).collect()
+        services.filter_map(|it| health_script_warning(has_shell, it)).collect()
     }
 
     /// The warnings about a service that has just been written.
     pub(super) fn written_warnings(&self, id: Id<Service>) -> Vec<String> {
         let view = self.group.reader().view();
-        let unchecked =
-            view.service(id).and_then(|it| health_script_warning(&view, view.has_shell(), it));
+        let unchecked = view.service(id).and_then(|it| health_script_warning(view.has_shell(), it));
         let mut warnings = rotation_warnings(&self.view(), id);
         warnings.extend(unchecked);
         warnings

@@ -145,7 +145,7 @@ impl Dispatcher {
         let from = self.0.now().after(timing::jitter(&view));
         let mut changes = Vec::new();
         for node in view.nodes().filter(|node| node.status.state != NodeState::Down) {
-            self.0.sessions.lock().await_failover(node.id, from, view.heartbeat_period(node.id));
+            self.0.sessions.lock().await_failover(node, from, view.heartbeat_period(node.id));
             // A newly created swarm already has this status stored.
             if node.status.state == NodeState::Unknown && node.meta.updated_at == view.time() {
                 continue;
