@@ -190,7 +190,6 @@ impl StoreGroupLeader {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::StoreRecord;
 
     const A: Id<Node> = Id::from_u128(1);
     const B: Id<Node> = Id::from_u128(2);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::{
-    Bytes, Demand, EndpointSpec, Id, ImageContent, ImageInfo, Mode, Mount, MountKind, Need,
+    Demand, EndpointSpec, Id, ImageContent, ImageInfo, Mode, Mount, MountKind, Need,
     NodeDescription, PortConfig, SecretBytes, ServiceSpec, Skew, TaskState, Time, UpdateConfig,
     UpdateOrder, WorkloadKind,
 };

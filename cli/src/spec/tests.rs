@@ -90,7 +90,8 @@ const SCALARS: &[(&str, Change)] = &[
             delay: Duration::from_millis(100),
             max_attempts: 3,
             window: Duration::from_secs(60),
-        };
+        has_fixed_delay: false,
+};
     }),
     ("--update-parallelism 0", |s| s.update = Some(UpdateConfig { parallelism: 0, ..UpdateConfig::default() })),
     ("--update-delay 1s --update-monitor 0s --update-failure-action rollback --update-max-failure-ratio 0.25 --update-order start-first", |s| {

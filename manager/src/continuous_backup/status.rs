@@ -22,7 +22,6 @@ use super::session::{Known, Session, StoreProgress};
 use super::{Backups, check_managers};
 
 const MISSING: &str = "it is missing from its node's disk";
-const NODE_LOST: &str = "its node is not available";
 const HOME_REMOVED: &str =
     "its node has left the swarm; restore the store, or run `skep store rm --force`";
 
@@ -244,8 +243,9 @@ fn items(
     let is_ready = |node| view.node(node).is_some_and(|it| it.status.state == NodeState::Ready);
     let confirm = |age: Age, covered: Time| age.with_dates(dates, covered, settings.requested);
     let item = |kind: &str, name: String, node: Option<Id<Node>>, age: Age, error: Option<&str>| {
-        let is_lost = !age.is_current && node.is_some_and(|node| !is_ready(node));
-        let error = if is_lost { Some(NODE_LOST) } else { error };
+        // A replicated store has no node while its group has no leader.
+        let is_lost = !age.is_current && node.map_or(kind == "store", |node| !is_ready(node));
+        let error = if is_lost { Some("its node is not available") } else { error };
         pb::BackupItem {
             kind: kind.to_owned(),
             name,
@@ -273,9 +273,7 @@ fn items(
         let age = store_age(last, progress, is_ready, waiting(written), now);
         let age = confirm(age, known.coverage.of_store(view, &name, record, last));
         let node = replication::serving_node(view, record).or(record.home.node());
-        let error = (node.is_none() && !age.is_current).then_some(NODE_LOST);
-        let error = error.or(progress.map(|it| &*it.error));
-        let mut store = item("store", name.display(view), node, age, error);
+        let mut store = item("store", name.display(view), node, age, progress.map(|it| &*it.error));
         if !store.current && view.is_home_removed(record.home) {
             HOME_REMOVED.clone_into(&mut store.error);
         }

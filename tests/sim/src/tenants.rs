@@ -34,6 +34,7 @@ pub(crate) fn command(
         stack: None,
         proof: Digest(proof),
         expires_at: Some(view.date(now).after(lifetime)),
+        templates: Vec::new(),
     };
     let words = format!("access create --expires {lifetime:?} {}", spec.name);
     let changes = admit_create_access(view, spec, now, ids).map(|admitted| admitted.changes);

@@ -184,6 +184,7 @@ fn restart(chance: &mut Chance) -> RestartPolicy {
         delay: Duration::from_secs(chance.pick(&[0, 1, 5, 20, 60])),
         max_attempts: chance.pick(&[0, 0, 1, 3]),
         window: Duration::from_secs(chance.pick(&[0, 0, 30, 120])),
+        has_fixed_delay: false,
     }
 }
 
@@ -217,6 +218,7 @@ fn port(mode: PublishMode, number: u64) -> PortConfig {
         target: 80,
         published: number as u16,
         mode,
+        host_ip: None,
     }
 }
 

@@ -63,7 +63,7 @@ const RULES: [(&str, &[&str], &str); 4] = [
 const PLACEMENT_LOOKUPS: [(&str, &str); 3] = [
     ("constraint.rs", "compare(labels.get(name)"),
     ("rank.rs", "node.spec.labels.get(name)"),
-    ("rank.rs", "node.description.engine_labels.get(name)"),
+    ("rank.rs", "node.description.engine_labels().remove(name)"),
 ];
 
 #[test]

@@ -38,7 +38,10 @@ mod tests {
         let mut described = describe(node.subscribe(), conditions.clone());
         let raised = conditions.raise(NodeCondition::DiskFull);
         described.changed().await.unwrap();
-        assert_eq!(described.borrow().conditions(), [NodeCondition::DiskFull]);
+        assert_eq!(
+            described.borrow().conditions,
+            std::collections::BTreeSet::from([NodeCondition::DiskFull])
+        );
         drop(raised);
         described.changed().await.unwrap();
         assert_eq!(*described.borrow(), NodeDescription::default());

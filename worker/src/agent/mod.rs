@@ -323,7 +323,7 @@ impl<E: Engine> Agent<E> {
     async fn describe(&self) -> NodeDescription {
         let engine = self.engine.clone();
         // The list reads the disk, and a stalled disk must still be reported.
-        if self.description.borrow().conditions().contains(&NodeCondition::DiskStalled) {
+        if self.description.borrow().conditions.contains(&NodeCondition::DiskStalled) {
             return self.description.borrow().clone();
         }
         let listing = tokio::task::spawn_blocking(move || engine.compiled());

@@ -328,6 +328,7 @@ fn restart(service: &Service) -> Result<RestartPolicy, ComposeError> {
         delay: optional("restart_policy.delay", policy.delay)?.unwrap_or(default.delay),
         max_attempts: policy.max_attempts.unwrap_or(default.max_attempts),
         window: optional("restart_policy.window", policy.window)?.unwrap_or(default.window),
+        has_fixed_delay: false,
     })
 }
 

@@ -131,6 +131,7 @@ fn port(value: &str, mode: PublishMode) -> PortConfig {
         target: target.parse().expect(value),
         mode,
         name: String::new(),
+        host_ip: None,
     }
 }
 

@@ -7,7 +7,7 @@
 //! | while a service publishes a node's HTTP or HTTPS port | refused |
 //! | with a `ui-secret` that does not exist, or belongs to a stack | refused |
 
-use skep_api::{Error, ErrorKind, NodeState, Protocol, Result, RoutePorts, SwarmSettings};
+use skep_api::{Error, ErrorKind, NodeState, Protocol, Result, SwarmSettings};
 
 use crate::query::secrets::named::resolve_in;
 use crate::state::View;

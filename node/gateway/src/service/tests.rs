@@ -241,6 +241,7 @@ fn full_task() -> TaskSpec {
             delay: Duration::from_secs(2),
             max_attempts: 3,
             window: Duration::from_secs(60),
+            has_fixed_delay: false,
         },
         placement: Placement {
             constraints: vec!["node.role==manager".to_owned()],

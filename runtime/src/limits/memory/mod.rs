@@ -20,7 +20,6 @@ pub(crate) use self::handles::handle_bytes;
 use self::ledger::{AccountId, Ledger, Scope};
 pub(crate) use self::meter::MemoryMeter;
 use crate::Outcome;
-use crate::limits::outcome::spaced;
 use crate::limits::slots::{SlotPool, SlotShare};
 
 /// The limit of a task that states none. Without a limit, one guest could use the whole machine.

@@ -429,6 +429,7 @@ fn a_node_on_its_own_restarts_a_failed_task_as_the_policy_allows() {
         delay: Duration::from_secs(delay),
         max_attempts,
         window: Duration::from_secs(window),
+        has_fixed_delay: false,
     };
     for (policy, restarted, failures, expected) in [
         (policy(Any, 0, 0, 0), vec![], 0, format!("{RESTART} restarts 1 failures 1")),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Node, NodeState, OrderBy, RoutePorts, RouteSpec, Service, ServiceSpec};
+use skep_api::{Node, NodeState, OrderBy, RouteSpec, Service, ServiceSpec};
 
 use crate::query::live::retention;
 use crate::report::assign::routed_tasks;

@@ -16,7 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use skep_api::{CollectMap, RoutePorts, RouteSpec, RouteTls, map_of};
+use skep_api::{CollectMap, RouteSpec, RouteTls, map_of};
 
 use super::bypass::served_prefix;
 use crate::state::View;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use skep_api::{
     Compat, Error, Id, Origin, Result, RolloutStage, Service, ServiceSpec, SpecVersion, TaskState,
-    Time, UpdateFailureAction, UpdateState, UpdateStatus,
+    Time, UpdateFailureAction, UpdateState,
 };
 
 use crate::query::constraint::Constraint;

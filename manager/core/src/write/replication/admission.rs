@@ -104,7 +104,7 @@ fn asks_for_copies(view: &View, service: &Service, name: &StoreName) -> bool {
 }
 
 fn uses_stores(service: &Service) -> bool {
-    let mut needs = service.workload.iter().flat_map(|workload| workload.capabilities());
+    let mut needs = service.workload.iter().flat_map(|workload| workload.requirements());
     needs.any(|need| STORE_INTERFACES.iter().any(|part| need.contains(part)))
 }
 

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use skep_api::{AssignmentKey, RouteBackend, RoutePorts};
+use skep_api::{AssignmentKey, RouteBackend};
 
 use super::*;
 use crate::report::status::routes::{route_statuses, route_warnings};
@@ -147,7 +147,7 @@ fn a_route_fails_while_all_its_weights_are_zero() {
 
 #[test]
 fn a_redirected_host_has_one_owner_and_a_shared_route_one_protection() {
-    let mut swarm = swarm((443, ""), "svc old\nsvc new");
+    let swarm = swarm((443, ""), "svc old\nsvc new");
     let view = swarm.view();
     let route = |keys: &str| format!(r#"{{"host": "a.test", "weight": 1, {keys}}}"#);
     let old = write(&view, "old", &route(r#""redirect_from": "b.test", "allow_from": "::1""#));

@@ -65,8 +65,9 @@ impl Swarm {
         let mut report = StoreReport::new(self.node(host).into(), disk.as_bytes(), owned(stores));
         self.0.apply(report.admit_rejoin(&self.view()));
         let rivals = report.rivals(&self.view());
-        let probed =
-            responding.iter().map(|(host, stores)| (self.node(host).into(), owned(stores)));
+        let probed = responding
+            .iter()
+            .map(|(host, stores)| (skep_api::StoreHome::Node(self.node(host)), owned(stores)));
         report.probed = probed.filter(|(node, _)| rivals.contains(node)).collect();
         for held in report.adoptions(&self.view()) {
             self.0.apply(report.admit_adoption(&self.view(), held).unwrap());

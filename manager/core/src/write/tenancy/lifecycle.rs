@@ -175,6 +175,7 @@ fn put(
             stack: Some(name.clone()),
             proof,
             expires_at: None,
+            templates: Vec::new(),
         };
         draft.add(admit_create_access(&draft.view(), spec, now, ids)?.changes);
     }
