@@ -12,15 +12,6 @@ impl Record for Pruning {
     const KIND: &'static str = "pruning";
 }
 
-/// With a deploy, update or rollback: if that gives anything up, the leader writes nothing. Its
-/// response then has this record too, and the losses as its warnings.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LossesFirst {}
-
-impl Record for LossesFirst {
-    const KIND: &'static str = "losses-first";
-}
-
 /// With `Export`: the volume may be an earlier copy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AnyCopy {}

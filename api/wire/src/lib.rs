@@ -7,6 +7,7 @@
 //! converts the entries and snapshots of `raft.proto`, since it owns their types.
 
 mod access;
+mod action;
 mod assignment;
 mod authority;
 mod backup_status;
