@@ -1,35 +1,34 @@
 //! Shows what a command gives up, before the command changes anything.
 
-use skep_api::LossesFirst;
-use skep_wire::{pb, to_status};
+use skep_wire::pb;
 use tonic::{Request, Response};
 
 use crate::client::Client;
 use crate::out;
 
-/// Sends a deploy, update or rollback. If the leader responds with its losses instead, prints those
-/// and sends it again. Returns the response with its other warnings.
+/// Sends a deploy, update or rollback after `ask` has set its `losses_first`. If the leader responds
+/// with losses, prints those and sends the request as it was. `lists` selects the losses and the
+/// warnings of a response; the returned one has only the warnings that were not printed.
 pub(crate) async fn show_first<M: Clone, R>(
     client: &Client,
     request: Request<M>,
     call: impl AsyncFn(Request<M>) -> tonic::Result<Response<R>>,
-    warnings: fn(&Response<R>) -> Vec<String>,
-) -> tonic::Result<(R, Vec<String>)> {
+    ask: fn(&mut M),
+    lists: fn(&mut R) -> [&mut Vec<String>; 2],
+) -> tonic::Result<R> {
     let call = async |request: Request<M>| crate::shell::supplied(client, request, &call).await;
     let mut first = Request::new(request.get_ref().clone());
     first.metadata_mut().clone_from(request.metadata());
-    let asked = skep_wire::add_record(first.metadata_mut(), &LossesFirst::default());
-    asked.map_err(|error| to_status(&error))?;
-    let (mut response, mut shown) = (Box::pin(call(first)).await?, Vec::new());
-    let mark = skep_wire::records_of(response.metadata()).and_then(|it| it.get::<LossesFirst>());
-    if mark.map_err(|error| to_status(&error))?.is_some() {
-        shown = warnings(&response);
-        shown.iter().for_each(|line| out::note(line));
-        response = Box::pin(call(request)).await?;
+    ask(first.get_mut());
+    let mut response = Box::pin(call(first)).await?.into_inner();
+    let [losses, _] = lists(&mut response).map(|list| list.clone());
+    if !losses.is_empty() {
+        losses.iter().for_each(|line| out::note(line));
+        response = Box::pin(call(request)).await?.into_inner();
+        let [_, warnings] = lists(&mut response);
+        warnings.retain(|line| !losses.contains(line));
     }
-    let mut rest = warnings(&response);
-    rest.retain(|line| !shown.contains(line));
-    Ok((response.into_inner(), rest))
+    Ok(response)
 }
 
 /// Warns of the dependents that the removal of a resource is about to pass over.

@@ -189,8 +189,9 @@ async fn rm(client: &Client, kind: Kind, names: &[String]) -> CliResult<()> {
 
 /// Prints the actions.
 pub(crate) fn print_actions(actions: &[pb::Action]) -> CliResult<()> {
-    for pb::Action { verb, kind, name, id, .. } in actions {
-        if verb == "Updating" {
+    for action @ pb::Action { name, id, .. } in actions {
+        let (verb, kind) = (action.verb(), action.kind());
+        if verb == pb::ActionVerb::Update {
             out::line(&format!("{verb} {kind} {name} (id: {id})"))?;
         } else {
             out::line(&format!("{verb} {kind} {name}"))?;
@@ -202,10 +203,11 @@ pub(crate) fn print_actions(actions: &[pb::Action]) -> CliResult<()> {
 /// What would change, object by object.
 pub(crate) fn print_dry_run(actions: &[pb::Action]) -> CliResult<()> {
     let mut changes = 0;
-    for pb::Action { verb, kind, name, changes: parts, .. } in actions {
-        let line = match (verb.as_str(), parts.is_empty()) {
-            ("Creating", _) => format!("+ {kind} {name}"),
-            ("Removing", _) => format!("- {kind} {name}"),
+    for action @ pb::Action { name, changes: parts, .. } in actions {
+        let kind = action.kind();
+        let line = match (action.verb(), parts.is_empty()) {
+            (pb::ActionVerb::Create, _) => format!("+ {kind} {name}"),
+            (pb::ActionVerb::Remove, _) => format!("- {kind} {name}"),
             (_, true) => format!("  {kind} {name}"),
             (_, false) => format!("~ {kind} {name}: {}", parts.join(", ")),
         };

@@ -75,10 +75,14 @@ pub(crate) async fn update(
     request: pb::UpdateServiceRequest,
 ) -> tonic::Result<Vec<String>> {
     let call = async |request| client.control().update_service(request).await;
-    let done = losses::show_first(client, tonic::Request::new(request), call, |it| {
-        it.get_ref().warnings.clone()
-    });
-    Ok(Box::pin(done).await?.1)
+    let done = losses::show_first(
+        client,
+        tonic::Request::new(request),
+        call,
+        |it| it.losses_first = true,
+        |it| [&mut it.losses, &mut it.warnings],
+    );
+    Ok(Box::pin(done).await?.warnings)
 }
 
 /// Maps `--no-resolve-image` to a value of `stack deploy --resolve-image`.

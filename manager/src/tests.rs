@@ -445,7 +445,7 @@ async fn a_stack_is_one_request_and_one_entry() {
     };
     let done = world.control().deploy_stack(request.clone()).await.expect("deployed").into_inner();
     let received: Vec<_> =
-        done.actions.iter().map(|a| format!("{} {} {}", a.verb, a.kind, a.name)).collect();
+        done.actions.iter().map(|a| format!("{} {} {}", a.verb(), a.kind(), a.name)).collect();
     assert_eq!(
         received,
         ["Creating network todo_default", "Creating config todo_c", "Creating service todo_web"]
@@ -456,7 +456,7 @@ async fn a_stack_is_one_request_and_one_entry() {
     assert_eq!(made, together, "one entry");
 
     let again = world.control().deploy_stack(request).await.expect("deployed").into_inner();
-    assert_eq!(again.actions.last().map(|a| a.verb.as_str()), Some("Updating"));
+    assert_eq!(again.actions.last().map(pb::Action::verb), Some(pb::ActionVerb::Update));
     let bad = pb::DeployStackRequest {
         stack: "todo".to_owned(),
         external_networks: vec!["nope".to_owned()],

@@ -43,7 +43,9 @@ pub(crate) async fn wait_for_actions(
     after: After,
     waiting: Waiting,
 ) -> CliResult<()> {
-    let services = actions.iter().filter(|a| a.kind == "service" && a.verb != "Removing");
+    let services = actions
+        .iter()
+        .filter(|a| a.kind() == pb::ActionKind::Service && a.verb() != pb::ActionVerb::Remove);
     let members = services.map(|action| Member::new(&action.id, &action.name, after)).collect();
     Group { client, members, waiting, layout: Layout::Services }.wait().await
 }

@@ -25,16 +25,19 @@ pub(super) async fn run(client: &Client, verb: ServiceRollout) -> CliResult<()> 
             (done.into_inner(), After::Change, waiting)
         }
         ServiceRollout::Abort { waiting, service } => {
-            let request = tonic::Request::new(pb::AbortRolloutRequest { service });
+            let request =
+                tonic::Request::new(pb::AbortRolloutRequest { service, ..Default::default() });
             let call = async |request| client.rollouts().abort_rollout(request).await;
-            let lines = |response: &tonic::Response<pb::Rollout>| {
-                let joined = skep_wire::warnings_of(response);
-                joined.iter().flat_map(|text| text.lines()).map(str::to_owned).collect()
-            };
-            let (rollout, warnings) =
-                crate::losses::show_first(client, request, call, lines).await?;
-            super::warn(&warnings);
-            (rollout, After::Rollback, waiting)
+            let done = crate::losses::show_first(
+                client,
+                request,
+                call,
+                |it| it.losses_first = true,
+                |it| [&mut it.losses, &mut it.warnings],
+            )
+            .await?;
+            super::warn(&done.warnings);
+            (done.rollout.unwrap_or_default(), After::Rollback, waiting)
         }
     };
     let pb::Rollout { service_id, service_name, .. } = rollout;

@@ -118,7 +118,9 @@ async fn wait(
 
 /// The rollback has removed the services that the deploy created, with their logs.
 fn hint_after_undo(hint: String, actions: &[pb::Action]) -> String {
-    let mut created = actions.iter().filter(|it| it.kind == "service" && it.verb == "Creating");
+    let mut created = actions
+        .iter()
+        .filter(|it| it.kind() == pb::ActionKind::Service && it.verb() == pb::ActionVerb::Create);
     match created.any(|it| hint.contains(&format!(" {}`", it.name))) {
         true => "to inspect the new service, deploy without `--rollback-on-failure`".to_owned(),
         false => hint,
@@ -141,9 +143,14 @@ pub(super) async fn send(
         client.stack_expiries().deploy_expiring_stack(request).await
     };
     let request = revisions::described(deploy, provenance)?;
-    let (done, warnings) =
-        losses::show_first(client, request, call, |it| it.get_ref().warnings.clone()).await?;
-    Ok(pb::DeployStackResponse { warnings, ..done })
+    losses::show_first(
+        client,
+        request,
+        call,
+        |it| it.losses_first = true,
+        |it| [&mut it.losses, &mut it.warnings],
+    )
+    .await
 }
 
 /// Rejects a file given in place of the stack's name.

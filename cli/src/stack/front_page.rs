@@ -80,7 +80,8 @@ impl FrontPages {
 
     pub(super) fn changed_by(mut self, actions: &[pb::Action]) -> Self {
         let changes = |it: &pb::Action| {
-            it.kind == "service" && (it.verb == "Creating" || !it.changes.is_empty())
+            it.kind() == pb::ActionKind::Service
+                && (it.verb() == pb::ActionVerb::Create || !it.changes.is_empty())
         };
         self.guesses.retain(|name, _| actions.iter().any(|it| it.name == *name && changes(it)));
         self

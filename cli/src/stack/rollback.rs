@@ -23,11 +23,15 @@ pub(super) async fn run(client: &Client, stack: &str, args: &StackRollback) -> C
     (request.stack, request.revision) = (stack.to_owned(), args.to.clone().unwrap_or_default());
     (request.prune, request.dry_run) = (args.prune, args.dry_run);
     let call = async |request| client.revisions().restore_revision(request).await;
-    let sent = losses::show_first(client, tonic::Request::new(request), call, |it| {
-        it.get_ref().warnings.clone()
-    });
-    let (done, warnings) = Box::pin(sent).await?;
-    warnings.iter().for_each(|warning| out::note(warning));
+    let sent = losses::show_first(
+        client,
+        tonic::Request::new(request),
+        call,
+        |it| it.losses_first = true,
+        |it| [&mut it.losses, &mut it.warnings],
+    );
+    let done = Box::pin(sent).await?;
+    done.warnings.iter().for_each(|warning| out::note(warning));
     if args.dry_run {
         return print_dry_run(&done.actions);
     }
@@ -62,13 +66,13 @@ pub(super) async fn undo(client: &Client, stack: &str, actions: &[pb::Action]) -
     let pruned = pruned.into_inner().services.into_iter();
     let pruned = Vec::from_iter(pruned.filter_map(|row| Some(row.service?.id)));
     let mut request = pb::RollbackStackRequest { stack: stack.to_owned(), ..Default::default() };
-    for action in actions.iter().filter(|action| action.kind == "service") {
+    for action in actions.iter().filter(|action| action.kind() == pb::ActionKind::Service) {
         let is_it = |service: &Service| service.id.to_string() == action.id;
         let target = pb::RollbackTarget { service: action.id.clone(), version: None };
-        match action.verb.as_str() {
-            "Creating" => request.remove.push(action.id.clone()),
-            "Removing" if pruned.contains(&action.id) => request.targets.push(target),
-            "Removing" => out::note(&format!(
+        match action.verb() {
+            pb::ActionVerb::Create => request.remove.push(action.id.clone()),
+            pb::ActionVerb::Remove if pruned.contains(&action.id) => request.targets.push(target),
+            pb::ActionVerb::Remove => out::note(&format!(
                 "service {} was not retained and cannot be restored",
                 action.name
             )),
@@ -79,11 +83,15 @@ pub(super) async fn undo(client: &Client, stack: &str, actions: &[pb::Action]) -
         }
     }
     let call = async |request| client.stacks().rollback_stack(request).await;
-    let sent = losses::show_first(client, tonic::Request::new(request), call, |it| {
-        it.get_ref().warnings.clone()
-    });
-    let (done, warnings) = Box::pin(sent).await?;
-    warnings.iter().for_each(|warning| out::note(warning));
+    let sent = losses::show_first(
+        client,
+        tonic::Request::new(request),
+        call,
+        |it| it.losses_first = true,
+        |it| [&mut it.losses, &mut it.warnings],
+    );
+    let done = Box::pin(sent).await?;
+    done.warnings.iter().for_each(|warning| out::note(warning));
     print(&done.actions)
 }
 
@@ -94,10 +102,10 @@ fn is_rolled_back(service: &Service) -> bool {
 }
 
 fn print(actions: &[pb::Action]) -> CliResult<()> {
-    for pb::Action { verb, name, id, .. } in actions {
-        out::line(&match verb.as_str() {
-            "Creating" => format!("Restoring service {name}"),
-            "Removing" => format!("Removing service {name}"),
+    for action @ pb::Action { name, id, .. } in actions {
+        out::line(&match action.verb() {
+            pb::ActionVerb::Create => format!("Restoring service {name}"),
+            pb::ActionVerb::Remove => format!("Removing service {name}"),
             _ => format!("Rolling back service {name} (id: {id})"),
         })?;
     }

@@ -301,12 +301,15 @@ impl Deployer<'_> {
         let is_shown = |it: &&String| !(is_as_local && it.contains("` lies inside `/`, "));
         done.warnings.iter().filter(is_shown).for_each(|warning| out::note(warning));
         let mut changed = done.actions.clone();
-        changed.retain(|action| action.verb != "Updating" || !action.changes.is_empty());
+        changed
+            .retain(|action| action.verb() != pb::ActionVerb::Update || !action.changes.is_empty());
         // A deploy does not list the unchanged migrations and jobs that it runs again.
         let mut rerun = list_services(client, stack).await?;
         rerun.retain(|service| {
             has_new_run(&before, service)
-                && !changed.iter().any(|it| it.kind == "service" && it.name == service.spec.name)
+                && !changed
+                    .iter()
+                    .any(|it| it.kind() == pb::ActionKind::Service && it.name == service.spec.name)
         });
         if changed.is_empty() && rerun.is_empty() {
             out::line("No service has changed")?;

@@ -9,7 +9,8 @@
 //!   [`Event`]s. [`Store::view`] returns a [`View`]: a cheap snapshot that serves all queries.
 //!   [`View::snapshot`] and [`Store::restore`] serialize and restore the store.
 //! - [`Change`] is the only way to modify the store.
-//! - `admit_*` turn a user request into changes or an error.
+//! - `admit_*` turn a user request into changes or an error, and [`Admission::plan`] completes and
+//!   checks those.
 //! - [`decide`] turns a view and the [`Dirty`] set into changes; [`wake_at`] gives the time to call
 //!   it if no event occurs. Both are stateless: the view holds all state.
 //! - [`explain_service`] explains task placement and what an update is waiting for.
@@ -37,9 +38,7 @@ pub use query::capabilities::{excluded_imports_warning, note_interfaces, usable_
 pub use query::depends_on::unmet_dependencies;
 pub use query::devices::device_warnings;
 pub use query::dirty::Dirty;
-pub use query::in_shell::{
-    admit_shell_use, has_entry_script, health_script_warning, runs_in_shell,
-};
+pub use query::in_shell::{has_entry_script, health_script_warning, runs_in_shell};
 pub use query::live::live_images;
 pub use query::needs::{Dependent, Needs, Provider, Removal, Resource};
 pub use query::node_labels::node_label_warning;
@@ -72,32 +71,29 @@ pub use state::{
     RestoreError, Snapshot, Store, StoreCopy, TaskEvent, TaskHappened, View, name_some,
 };
 pub use write::admit::blobs::place_blobs;
-pub use write::admit::docker_api::admit_docker_api;
 pub use write::admit::external::bind_external;
 pub use write::admit::node_runs::admit_node_runs;
 pub use write::admit::pin::{PinOutcome, admit_pin_node, admit_unpin_node};
+pub use write::admit::plan::{Admission, ImageFacts, Plan, WriteKind};
 pub use write::admit::rollout::{Promotion, admit_promote_rollout, note_rollouts};
-pub use write::admit::update_guard::window_notices;
 pub use write::admit::update_guard::{admit_readiness_report, admit_update_now};
-pub use write::admit::upstreams::admit_upstreams;
 pub use write::admit::{
     Action, Admitted, Content, Force, NextRoot, Prune, REPLICAS_MAX, RollbackStep, SWARM_PORTS,
     ServiceWrite, StackRequest, Verb, admit_create_access, admit_create_config,
-    admit_create_network, admit_create_secret, admit_create_service, admit_imports, admit_init,
-    admit_join, admit_kill_task, admit_owner, admit_ports, admit_put_image, admit_remove_access,
-    admit_remove_config, admit_remove_image, admit_remove_network, admit_remove_node,
-    admit_remove_secret, admit_remove_service, admit_remove_stack, admit_rollback_stack,
-    admit_rotate_config, admit_rotate_join_token, admit_rotate_root, admit_rotate_secret,
-    admit_rotate_unlock_key, admit_stack, admit_update_cluster, admit_update_config,
-    admit_update_node, admit_update_secret, admit_update_service, admit_update_settings,
-    admit_workload, closed_ports, missing_imports_warning, note_action, note_deed,
-    note_scoped_deed, refuse_predefined, unapplied_network_changes,
+    admit_create_network, admit_create_secret, admit_create_service, admit_init, admit_join,
+    admit_kill_task, admit_owner, admit_put_image, admit_remove_access, admit_remove_config,
+    admit_remove_image, admit_remove_network, admit_remove_node, admit_remove_secret,
+    admit_remove_service, admit_remove_stack, admit_rollback_stack, admit_rotate_config,
+    admit_rotate_join_token, admit_rotate_root, admit_rotate_secret, admit_rotate_unlock_key,
+    admit_stack, admit_update_cluster, admit_update_config, admit_update_node, admit_update_secret,
+    admit_update_service, admit_update_settings, admit_workload, closed_ports,
+    missing_imports_warning, note_action, note_deed, refuse_predefined,
 };
 pub use write::admit::{
     AttachTarget, StreamRequest, StreamTarget, admit_attach, admit_task_stream, check_exec,
     wake_for_stream,
 };
-pub use write::admit::{CommandJob, CommandRequest, admit_command, admit_library, is_command_job};
+pub use write::admit::{CommandJob, CommandRequest, admit_command, is_command_job};
 pub use write::admit::{
     admit_abort_rollout, admit_with_secret_variables, check_exposure,
     check_exposure_with_templates, may_expose_files, secret_templates, subscriber_updates,
@@ -109,16 +105,14 @@ pub use write::decide::{
     root_digest, rotation_progress, schedule_status, start_at, unseated, waits_for, wake_at,
 };
 pub use write::losses::removal_warnings;
-pub use write::losses::{Occasion, losses};
 pub use write::revise::REVISIONS_MAX;
 pub use write::revision;
 pub use write::rollback_workload::note_rollback_workloads;
 pub use write::routes::admit_routes;
-pub use write::scoped_images::note_scoped_images;
 pub use write::standby::record_standbys;
 pub use write::stores::{
-    HeldStore, ReportOutcome, Retirement, StoreName, StorePlan, StoreReport, admit_store_scopes,
-    begin_store_survey, sole_data_warnings,
+    HeldStore, ReportOutcome, Retirement, StoreName, StorePlan, StoreReport, begin_store_survey,
+    sole_data_warnings,
 };
 pub use write::tenancy::{
     QuotaUse, TenantRequest, admit_put_tenants, admit_remove_tenant, admit_tenant_defaults,
@@ -127,6 +121,6 @@ pub use write::tenancy::{
 pub use write::tenant_data::{admit_tenant_image, pinned_digest};
 pub use write::triggers::note_triggers;
 pub use write::volumes::moves as volume_moves;
-pub use write::volumes::{admit_abandon, admit_volume_report, admit_volumes, volume_warnings};
+pub use write::volumes::{admit_abandon, admit_volume_report, volume_warnings};
 pub use write::volumes::{foreign_volumes, note_orderly_stop};
 pub use write::{backup, calendar, certificates, editing, enrolment, hosting, replication};

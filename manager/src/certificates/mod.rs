@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use skep_api::{Error, Result, Time};
-use skep_manager_core::certificates::{admit_route_secrets, date, inputs, install, plan};
+use skep_manager_core::certificates::{date, inputs, install, plan};
 use skep_manager_core::{Change, View};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -46,16 +46,9 @@ pub(crate) async fn run(group: Arc<Group>, stop: CancellationToken) {
     stop.run_until_cancelled(Box::pin(issuer.run())).await;
 }
 
-/// Refuses changes that give a route an unusable certificate.
-pub(crate) fn admit(
-    view: &View,
-    stack: Option<&str>,
-    changes: &[Change],
-    date: Time,
-) -> Result<()> {
-    admit_route_secrets(view, stack, changes, |host, secret| {
-        x509::import(host, secret, seconds(date)).map(drop)
-    })
+/// Refuses a secret that is not a usable certificate for `host`.
+pub(crate) fn check(host: &str, secret: &skep_api::Secret, date: Time) -> Result<()> {
+    x509::import(host, secret, seconds(date)).map(drop)
 }
 
 /// Swarm time in seconds.

@@ -155,7 +155,7 @@ impl Inner {
         }
     }
 
-    async fn remove_commands(&self, select: impl Fn(Id<Service>) -> bool) -> Result<()> {
+    async fn remove_commands(&self, select: impl Fn(Id<Service>) -> bool + Sync) -> Result<()> {
         // The user's credential may have been revoked by now.
         let leader = Self { stack: None, caller: None, ..self.clone() };
         let removal = leader.write(|view, _| {

@@ -127,7 +127,10 @@ impl BackupService {
         Ok(settings)
     }
 
-    async fn update(&self, change: impl Fn(&mut BackupSettings)) -> Result<pb::BackupStatus> {
+    async fn update(
+        &self,
+        change: impl Fn(&mut BackupSettings) + Sync,
+    ) -> Result<pb::BackupStatus> {
         let written = self.control.0.write(|view, _| {
             let mut settings = BackupSettings::of(view).ok_or_else(disabled)?.clone();
             change(&mut settings);

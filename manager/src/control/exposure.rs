@@ -8,7 +8,7 @@ use skep_images::Silent;
 use skep_manager_core::{
     Change, ServiceWrite, View, admit_update_service, admit_with_secret_variables,
     check_exposure_with_templates, may_expose_files, secret_templates, subscriber_updates,
-    subscription_warnings, take_secret_variables,
+    take_secret_variables,
 };
 
 use super::Inner;
@@ -80,8 +80,12 @@ impl Inner {
         Ok(())
     }
 
-    /// Warns of the MQTT queues that `changes` to `view` leave behind.
-    pub(super) async fn check_subscriptions(&self, view: &View, changes: &[Change]) -> Vec<String> {
+    /// The apps that tell which MQTT queues `changes` to `view` leave behind.
+    pub(super) async fn open_subscribers(
+        &self,
+        view: &View,
+        changes: &[Change],
+    ) -> BTreeMap<String, skep_api::App> {
         let mut apps = BTreeMap::new();
         for spec in subscriber_updates(view, changes).concat() {
             let image = &spec.task.component.image;
@@ -92,7 +96,7 @@ impl Inner {
             let app = app.or_else(|| is_without_mqtt.then(skep_api::App::default));
             apps.extend(app.map(|app| (image.clone(), app)));
         }
-        subscription_warnings(view, changes, &apps)
+        apps
     }
 
     /// Resolving an image can leave its layers at the registry. Workers are about to request them

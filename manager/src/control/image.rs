@@ -6,11 +6,11 @@ use std::fs::File;
 use std::sync::Arc;
 
 use skep_api::{
-    Error, ErrorKind, IdGen, ImageInfo, Reference, Result, STACK_IMAGE_LABEL, SecretBytes, Service,
-    ServiceSpec, TriggerSummary, Workload, WorkloadKind, capability::INTERPRETERS,
+    Error, ErrorKind, ImageInfo, Reference, Result, STACK_IMAGE_LABEL, SecretBytes, Service,
+    ServiceSpec, TriggerSummary, Workload,
 };
 use skep_images::ImageStore;
-use skep_manager_core::{Change, Object, View, admit_imports, admit_put_image, admit_workload};
+use skep_manager_core::{ImageFacts, View};
 use skep_wire::pb;
 
 use crate::images::hold_by_most;
@@ -114,11 +114,13 @@ pub struct ResolvedImage {
 pub(crate) struct Found {
     workloads: BTreeMap<String, Workload>,
     /// Images that are in no registry, which the swarm's managers must store.
-    loaded: BTreeMap<String, ImageInfo>,
+    pub(super) loaded: BTreeMap<String, ImageInfo>,
     /// Services that share a tag get one digest, and wait for a failing registry once.
     lookups: Vec<(Query, Outcome)>,
     /// The Spin apps among the images.
     pub(crate) apps: BTreeMap<String, skep_api::App>,
+    /// The apps of the services whose MQTT sessions the request may end, once they are opened.
+    pub(super) subscribers: Option<BTreeMap<String, skep_api::App>>,
     /// Whether the request deploys a stack, and does not just edit a service.
     pub(crate) is_deploy: bool,
     /// The configs of that stack, which may not be stored yet.
@@ -183,16 +185,23 @@ impl Found {
         }
     }
 
-    /// Replicates to a majority of managers the images that were loaded on only one, before the others
-    /// joined.
+    /// The images that were loaded on only one manager, before the others joined.
+    fn unlisted<'a>(&'a self, view: &'a View) -> impl Iterator<Item = (&'a String, &'a ImageInfo)> {
+        self.loaded.iter().filter(|(name, info)| {
+            view.image_named(name).is_none_or(|listed| listed.info.digest != info.digest)
+        })
+    }
+
+    pub(super) fn has_unlisted(&self, view: &View) -> bool {
+        self.unlisted(view).next().is_some()
+    }
+
+    /// Replicates those images to a majority of managers.
     pub(crate) async fn hold(&self, group: &Arc<Group>, store: &ImageStore) -> Result<()> {
         let view = group.reader().view();
-        for (name, info) in &self.loaded {
-            let listed = view.image_named(name).map(|image| image.info.digest);
-            if listed != Some(info.digest) {
-                let own = &group.member.addr();
-                hold_by_most(group, store, info.digest, name, own).await?;
-            }
+        let unlisted: Vec<_> = self.unlisted(&view).collect();
+        for (name, info) in unlisted {
+            hold_by_most(group, store, info.digest, name, &group.member.addr()).await?;
         }
         Ok(())
     }
@@ -225,82 +234,17 @@ impl Found {
         skep_manager_core::usable_imports(self.apps.get(image), images.imports(image))
     }
 
-    /// Adds the loaded images to `changes`, and records each service's workload.
-    pub(crate) fn complete(
-        &self,
-        view: &View,
-        images: &dyn ResolveImage,
-        ids: &mut IdGen,
-        changes: &mut Vec<Change>,
-    ) -> Result<()> {
-        self.note(view, images, changes)?;
-        let needed =
-            |image: &str| [self.usable_imports(images, image), images.needs(image)].concat();
-        skep_manager_core::note_interfaces(view, changes, needed);
-        let mut services = changes.iter().filter_map(Change::written_service);
-        services.try_for_each(|service| skep_manager_core::admit_shell_use(view, service))?;
-        skep_manager_core::note_rollback_workloads(view, changes);
-        skep_manager_core::note_triggers(view, changes, |image| images.triggers(image))?;
-        for (name, info) in &self.loaded {
-            changes.extend(admit_put_image(view, name, info.clone(), ids)?);
-        }
-        Ok(())
-    }
-
-    /// Records the workload of each service in `changes`. A service with an unchanged image keeps its
-    /// workload, and an image that could not be inspected has none. Refuses a service whose spec does
-    /// not fit its workload.
-    fn note(&self, view: &View, images: &dyn ResolveImage, changes: &mut [Change]) -> Result<()> {
-        for change in changes {
-            let (Change::Create(Object::Service(service))
-            | Change::Update(Object::Service(service))) = change
-            else {
-                continue;
-            };
-            let image = &service.spec.task.component.image;
-            let stored = view.service(service.id);
-            let same = stored.filter(|stored| stored.spec.task.component.image == *image);
-            service.workload = (self.workloads.get(image).cloned())
-                .or_else(|| same.and_then(|stored| stored.workload.clone()))
-                .or_else(|| images.known(image));
-            if let Some(workload) = &mut service.workload
-                && (workload.capabilities().contains(&INTERPRETERS)
-                    || images.needs(image).iter().any(|name| name == INTERPRETERS))
-            {
-                // An interpreter is both, and the service's command decides.
-                let component = &service.spec.task.component;
-                let serves = component.command.is_empty() && component.args.is_empty();
-                workload.kind = if serves { WorkloadKind::Http } else { WorkloadKind::Command };
-            }
-            if images.needs(image).iter().any(|name| name == skep_api::capability::INVOKE) {
-                skep_manager_core::admit_library(&service.spec)?;
-            }
-            admit_workload(service)?;
-        }
-        Ok(())
-    }
-}
-
-/// Applies the swarm's import settings to the services that get a new or newly inspected image.
-/// `stack` is the scope of the caller's credential.
-pub(crate) fn check_imports(
-    view: &View,
-    images: &dyn ResolveImage,
-    stack: Option<&str>,
-    changes: &[Change],
-) -> Result<()> {
-    for service in changes.iter().filter_map(Change::written_service) {
-        let image = &service.spec.task.component.image;
-        let is_same = |stored: &Service| {
-            let [old, new] = [stored, service]
-                .map(|one| one.workload.as_ref().map(Workload::without_interfaces));
-            stored.spec.task.component.image == *image && old == new
-        };
-        if !view.service(service.id).is_some_and(is_same) {
-            admit_imports(&view.settings(), stack, service, &images.missing_imports(image))?;
+    /// What admission needs to know about an image.
+    pub(super) fn facts(&self, images: &dyn ResolveImage, image: &str) -> ImageFacts {
+        ImageFacts {
+            resolved: self.workloads.get(image).cloned(),
+            held: images.known(image),
+            usable_imports: self.usable_imports(images, image),
+            missing_imports: images.missing_imports(image),
+            needs: images.needs(image),
+            triggers: images.triggers(image),
         }
     }
-    Ok(())
 }
 
 /// When a stack's images are looked up.

@@ -4,6 +4,7 @@
 //! the current view. No response contains secret content or credentials.
 
 mod access;
+mod admission;
 mod authorized;
 mod backup;
 mod backup_lineage;
@@ -21,7 +22,6 @@ mod image;
 mod image_defaults;
 mod image_policy;
 mod list;
-mod losses;
 mod membership;
 mod names;
 mod networks;
@@ -96,12 +96,11 @@ struct Inner {
     by: Author,
     /// For the revisions that this call creates.
     provenance: skep_api::Provenance,
-    announcement: losses::Announcement,
     /// Whether the caller loads the shell if it is told that it is missing.
     offers_shell: bool,
     /// The caller, whose rights are checked again when it writes.
     caller: Option<skep_api::Caller>,
-    /// See [`Self::write`].
+    /// See [`Self::submit`].
     write_lock: Arc<tokio::sync::Mutex<()>>,
     accept_rates: Arc<hosting::AcceptRates>,
     commands: Arc<commands::Sessions>,
@@ -128,7 +127,6 @@ impl Control {
             stack: None,
             by: Author::default(),
             provenance: Default::default(),
-            announcement: None,
             offers_shell: false,
             caller: None,
             write_lock: Arc::default(),
@@ -305,14 +303,16 @@ impl pb::control_server::Control for Control {
         &self,
         request: Request<pb::CreateServiceRequest>,
     ) -> RpcResult<pb::CreateServiceResponse> {
-        Box::pin(self.0.create_from(request)).await
+        let this = self.0.offering_shell(request.metadata())?;
+        this.respond(Box::pin(this.create_service(request.into_inner())).await)
     }
 
     async fn update_service(
         &self,
         request: Request<pb::UpdateServiceRequest>,
     ) -> RpcResult<pb::UpdateServiceResponse> {
-        Box::pin(self.0.update_from(request)).await
+        let this = self.0.offering_shell(request.metadata())?;
+        this.respond(Box::pin(this.update_service(request.into_inner())).await)
     }
 
     async fn remove_service(&self, request: Request<pb::ByName>) -> RpcResult<pb::Removed> {

@@ -147,5 +147,5 @@ fn contents(request: &pb::RestoreStackRequest) -> Result<(pb::DeployStackRequest
         let node = volume.node.parse().map_err(invalid)?;
         data.volumes.push((volume.name.clone(), node, Time::from_nanos(volume.time_ns)));
     }
-    Ok((pb::DeployStackRequest { dry_run: false, ..deploy }, data))
+    Ok((pb::DeployStackRequest { dry_run: false, losses_first: false, ..deploy }, data))
 }

@@ -4,13 +4,13 @@ use skep_api::{
     Error, ErrorKind, IdGen, Provenance, Records, Reference, Result, ServiceSpec, excerpt,
 };
 use skep_manager_core::revision::{self, Choice, Difference, History, Pruned, StackRevision};
-use skep_manager_core::{Action, Change, Occasion, Prune, View, pinned_digest};
+use skep_manager_core::{Change, Plan, Prune, View, WriteKind, pinned_digest};
 use skep_wire::pb;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response};
 
+use super::admission::Commit;
 use super::image::Found;
-use super::losses::effects;
 use super::write::action;
 use super::{Control, Inner, pruned};
 use crate::images::fetch_unnamed;
@@ -20,9 +20,6 @@ use crate::response::{RpcResult, answer};
 /// revisions then fit into a response.
 const DIFFERENCES_MAX: usize = 100;
 const VALUE_CHARS_MAX: usize = 300;
-
-/// The actions of a rollback, and its warnings.
-type Outcome = (Vec<Action>, Vec<String>);
 
 #[skep_async_impl::async_impl]
 impl pb::revisions_server::Revisions for Control {
@@ -42,8 +39,8 @@ impl pb::revisions_server::Revisions for Control {
         request: Request<pb::RestoreRevisionRequest>,
     ) -> RpcResult<pb::RestoreRevisionResponse> {
         let control = self.current_for_caller(request.extensions(), "RollbackStack").await?;
-        let this = control.0.announcing(request.metadata())?;
-        this.respond(Box::pin(this.restore_revision(request.get_ref())).await.map(Response::new))
+        let this = control.0.offering_shell(request.metadata())?;
+        this.respond(Box::pin(this.restore_revision(request.get_ref())).await)
     }
 
     async fn confirm_rollback(
@@ -76,7 +73,8 @@ impl Inner {
         let sent = sent
             .map(Option::unwrap_or_default)
             .and_then(|it| Provenance::new(it.commit, it.message));
-        let this = Self { provenance: answer(sent)?.into_inner(), ..self.announcing(metadata)? };
+        let this =
+            Self { provenance: answer(sent)?.into_inner(), ..self.offering_shell(metadata)? };
         let tried = if request.dry_run { request.services.clone() } else { Vec::new() };
         let done = Box::pin(async {
             let done = this.deploy(request, expires, &skep_manager_core::admit_stack).await?;
@@ -86,13 +84,7 @@ impl Inner {
             Ok::<_, Error>(done)
         });
         let done = done.await;
-        this.respond(done.map(Response::new))
-    }
-
-    /// The records of the revisions that `changes` create.
-    pub(super) fn new_revisions(&self, view: &View, changes: &[Change]) -> Vec<Change> {
-        let origin = (self.by.name.as_str(), &self.provenance, self.group.reader().clock.now());
-        revision::record(view, changes, origin, &pruned_in(view))
+        this.respond(done)
     }
 
     async fn list_revisions(&self, stack: &str) -> (pb::ListRevisionsResponse, Records) {
@@ -123,39 +115,38 @@ impl Inner {
         let Choice { revision, is_repeated, notes, .. } = history.choose(&request.revision)?;
         let id = &revision.id;
         let prune = if request.prune { Prune::Remove } else { Prune::Keep };
-        let admit = |view: &View, ids: &mut IdGen| -> Result<(Vec<Change>, Outcome)> {
-            let (mut changes, mut outcome) = self.admit_rollback(view, stack, id, prune, ids)?;
-            if is_repeated && outcome.0.is_empty() {
+        let mut draft = |view: &View, ids: &mut IdGen| -> Result<Plan> {
+            let mut plan = self.draft_rollback(view, stack, id, prune, ids)?;
+            if is_repeated && plan.actions.is_empty() {
                 let history = History::of(view, stack, &pruned_in(view));
-                (changes, outcome.0) = history.admit_completion(ids)?;
+                (plan.changes, plan.actions) = history.admit_completion(ids)?;
             }
-            Ok((changes, outcome))
+            Ok(plan)
         };
-        let (changes, mut outcome) = self.admitted(&admit)?;
-        let queues = self.check_subscriptions(&view, &changes).await;
-        self.group.check_proposal(changes.clone())?;
-        let first = (!request.dry_run).then(|| self.announce(&changes, Occasion::Update, &queues));
-        let images = self.fetch_restored_images(changes).await?;
-        let mut response = pb::RestoreRevisionResponse::default();
-        if let Some(warnings) = first.flatten() {
-            response.warnings = warnings;
-            return Ok(response);
+        // The images to fetch and the note in the history follow from a plan.
+        let (mut found, kind) = (Found::default(), WriteKind::Services);
+        let mut plan = self.submit(&mut found, kind, Commit::Never, &mut draft).await?;
+        let images = self.fetch_restored_images(std::mem::take(&mut plan.changes)).await?;
+        if Commit::of(request.dry_run, request.losses_first).defers(&plan) {
+            return Ok(pb::RestoreRevisionResponse { losses: plan.losses, ..Default::default() });
         } else if !request.dry_run {
-            if !outcome.0.is_empty() {
+            if !plan.actions.is_empty() {
                 self.amend_history(stack, |it| it.announce_rollback(id, &request.revision)).await?;
             }
             let provenance = history.rollback_provenance(revision, &request.revision);
-            outcome = Self { provenance, ..self.clone() }.write(admit).await?;
+            let writer = Self { provenance, ..self.clone() };
+            plan = writer.submit(&mut found, kind, Commit::Always, &mut draft).await?;
             if is_repeated {
                 // A client that never confirms could otherwise never go further back.
                 self.confirm_rollback(stack).await?;
             }
         }
-        response.id.clone_from(id);
-        response.actions = outcome.0.iter().map(action).collect();
-        response.warnings =
-            notes.into_iter().chain(outcome.1).chain(queues).chain(images).collect();
-        Ok(response)
+        Ok(pb::RestoreRevisionResponse {
+            id: id.clone(),
+            actions: plan.actions.iter().map(action).collect(),
+            warnings: [notes, plan.warnings, plan.losses, images].concat(),
+            ..Default::default()
+        })
     }
 
     async fn confirm_rollback(&self, stack: &str) -> Result<()> {
@@ -193,11 +184,11 @@ impl Inner {
             let history = History::of(view, stack, &pruned_in(view));
             let (revision, node) = (history.find(&id)?, view.find_node(&request.node)?);
             let mut rollback = history.draft_pin(revision, node, ids)?;
-            Found::default().complete(view, &*self.images, ids, &mut rollback)?;
+            self.with_admission(view, &Found::default(), |it| it.complete(view, &mut rollback))?;
             let pins = history.admit_pin(revision, node, &rollback)?;
             Ok((rollback, pins))
         };
-        let (rollback, _) = self.admitted(&draft)?;
+        let rollback = self.admitted(&draft)?;
         let images = self.fetch_restored_images(rollback).await?;
         self.write(|view, ids| {
             let (_, pins) = draft(view, ids)?;
@@ -222,10 +213,10 @@ impl Inner {
 
     /// Runs those checks of a rollback that need no registry.
     async fn try_rollback(&self, stack: &str, id: &str) -> Result<()> {
-        let admit =
-            |view: &View, ids: &mut IdGen| self.admit_rollback(view, stack, id, Prune::Keep, ids);
-        let (changes, _) = self.admitted(&admit)?;
-        self.expect_loaded_images(&changes).await
+        let mut draft =
+            |view: &View, ids: &mut IdGen| self.draft_rollback(view, stack, id, Prune::Keep, ids);
+        let plan = self.plan(&Found::default(), WriteKind::Services, &mut draft)?;
+        self.expect_loaded_images(&plan.changes).await
     }
 
     async fn expect_loaded_images(&self, changes: &[Change]) -> Result<()> {
@@ -252,25 +243,23 @@ impl Inner {
         }
     }
 
-    fn admit_rollback(
+    fn draft_rollback(
         &self,
         view: &View,
         stack: &str,
         id: &str,
         prune: Prune,
         ids: &mut IdGen,
-    ) -> Result<(Vec<Change>, Outcome)> {
+    ) -> Result<Plan> {
         let history = History::of(view, stack, &pruned_in(view));
-        let (mut changes, actions, mut notes) =
+        let (mut changes, actions, warnings) =
             history.admit_rollback(history.find(id)?, prune, ids)?;
-        Found::default().complete(view, &*self.images, ids, &mut changes)?;
         pruned::record(&self.view(), stack, &mut changes);
-        notes.extend(effects(view, &changes, Occasion::Update));
         if changes.is_empty() && self.stack.is_none() {
             let origin = (self.by.name.as_str(), &self.provenance, self.group.reader().clock.now());
             changes = history.record_reset(id, origin);
         }
-        Ok((changes, (actions, notes)))
+        Ok(Plan { actions, warnings, ..Plan::from(changes) })
     }
 
     async fn record_build(

@@ -1,14 +1,13 @@
 //! Shows, promotes and aborts the roll-outs of services.
 
-use skep_api::{Id, Mode, Result, Service};
+use skep_api::{Id, IdGen, Mode, Result, Service};
 use skep_manager_core::{
-    Occasion, Promotion, admit_abort_rollout, admit_promote_rollout, rollout_status,
+    Plan, Promotion, View, WriteKind, admit_abort_rollout, admit_promote_rollout, rollout_status,
 };
-use skep_wire::{pb, with_warnings};
+use skep_wire::pb;
 use tonic::Request;
 
-use super::image::Found;
-use super::losses::effects;
+use super::admission::Commit;
 use super::{Control, Inner};
 use crate::response::{RpcResult, answer};
 
@@ -30,15 +29,10 @@ impl pb::rollouts_server::Rollouts for Control {
     async fn abort_rollout(
         &self,
         request: Request<pb::AbortRolloutRequest>,
-    ) -> RpcResult<pb::Rollout> {
+    ) -> RpcResult<pb::AbortRolloutResponse> {
         let control = self.current_for_caller(request.extensions(), "AbortRollout").await?;
-        let this = control.0.announcing(request.metadata())?;
-        let aborted = Box::pin(this.abort_rollout(&request.get_ref().service)).await;
-        this.respond(aborted.map(|(rollout, warnings)| {
-            // A response carries only three, so they are joined.
-            let parts = warnings.chunks(warnings.len().div_ceil(3).max(1));
-            with_warnings(rollout, &Vec::from_iter(parts.map(|part| part.join("\n"))))
-        }))
+        let this = control.0.offering_shell(request.metadata())?;
+        this.respond(Box::pin(this.abort_rollout(request.get_ref())).await)
     }
 }
 
@@ -50,24 +44,25 @@ impl Inner {
         self.rollout(&id.to_string())
     }
 
-    async fn abort_rollout(&self, name: &str) -> Result<(pb::Rollout, Vec<String>)> {
-        let id = self.service_id(name)?;
+    async fn abort_rollout(
+        &self,
+        request: &pb::AbortRolloutRequest,
+    ) -> Result<pb::AbortRolloutResponse> {
+        let id = self.service_id(&request.service)?;
         let restored = admit_abort_rollout(&self.view(), id)?;
-        let queues = self.check_subscriptions(&self.view(), &restored).await;
-        if let Some(warnings) = self.announce(&restored, Occasion::Update, &queues) {
-            return Ok((pb::Rollout::default(), warnings));
+        let mut found = self.check_restored_images(restored).await?;
+        let mut draft = |view: &View, _: &mut IdGen| admit_abort_rollout(view, id).map(Plan::from);
+        let commit = Commit::of(false, request.losses_first);
+        let plan = self.submit(&mut found, WriteKind::Services, commit, &mut draft).await?;
+        if commit.defers(&plan) {
+            return Ok(pb::AbortRolloutResponse { losses: plan.losses, ..Default::default() });
         }
-        let mut warnings = effects(&self.group.reader().view(), &restored, Occasion::Update);
-        warnings.extend(queues);
-        warnings.extend(self.check_restored_images(restored).await?.warnings);
-        self.write(|view, ids| {
-            let mut changes = admit_abort_rollout(view, id)?;
-            Found::default().complete(view, &*self.images, ids, &mut changes)?;
-            Ok((changes, ()))
+        let rotations = skep_manager_core::rotation_warnings(&self.view(), id);
+        Ok(pb::AbortRolloutResponse {
+            rollout: Some(self.rollout(&id.to_string())?),
+            warnings: [plan.losses, found.warnings, rotations].concat(),
+            ..Default::default()
         })
-        .await?;
-        warnings.extend(skep_manager_core::rotation_warnings(&self.view(), id));
-        Ok((self.rollout(&id.to_string())?, warnings))
     }
 
     fn service_id(&self, name: &str) -> Result<Id<Service>> {

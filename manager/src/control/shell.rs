@@ -79,6 +79,20 @@ impl Inner {
         warnings
     }
 
+    /// The service for a call with this `metadata`.
+    pub(super) fn offering_shell(
+        &self,
+        metadata: &tonic::metadata::MetadataMap,
+    ) -> std::result::Result<Self, tonic::Status> {
+        let offer = skep_wire::records_of(metadata).and_then(|it| it.get::<WantedShell>());
+        let offers_shell = offer.map_err(|error| to_status(&error))?.is_some();
+        Ok(Self { offers_shell, ..self.clone() })
+    }
+
+    pub(super) fn respond<T>(&self, outcome: Result<T>) -> crate::response::RpcResult<T> {
+        outcome.map(tonic::Response::new).map_err(|error| self.status_of(error))
+    }
+
     /// The status of a write that has failed.
     pub(super) fn status_of(&self, error: Error) -> tonic::Status {
         if error == missing().error { coded_status(&self.coded(error)) } else { to_status(&error) }

@@ -1,12 +1,11 @@
 //! The `Stacks` service.
 
-use skep_api::{Result, SpecVersion};
-use skep_manager_core::{Occasion, RollbackStep, admit_rollback_stack};
+use skep_api::{IdGen, Result, SpecVersion};
+use skep_manager_core::{Plan, RollbackStep, View, WriteKind, admit_rollback_stack};
 use skep_wire::{pb, to_status};
-use tonic::{Request, Response};
+use tonic::Request;
 
-use super::image::Found;
-use super::losses::effects;
+use super::admission::Commit;
 use super::write::action;
 use super::{Control, Inner, list, pruned};
 use crate::response::RpcResult;
@@ -35,8 +34,8 @@ impl pb::stacks_server::Stacks for Control {
     ) -> RpcResult<pb::DeployStackResponse> {
         let control =
             self.for_caller(request.extensions(), "RollbackStack").map_err(|e| to_status(&e))?;
-        let this = control.0.announcing(request.metadata())?;
-        this.respond(this.rollback_stack(request.into_inner()).await.map(Response::new))
+        let this = control.0.offering_shell(request.metadata())?;
+        this.respond(this.rollback_stack(request.into_inner()).await)
     }
 }
 
@@ -59,22 +58,22 @@ impl Inner {
                 None => RollbackStep::Revert(view.find_service(&target.service)?.id, version),
             });
         }
-        let (restored, _) = admit_rollback_stack(&view, stack, &steps, &mut self.ids.lock())?;
-        let queues = self.check_subscriptions(&view, &restored).await;
-        let first = self.announce(&restored, Occasion::Update, &queues);
-        let mut warnings = effects(&self.group.reader().view(), &restored, Occasion::Update);
-        warnings.extend(queues);
-        warnings.extend(self.check_restored_images(restored).await?.warnings);
-        if let Some(warnings) = first {
-            return Ok(pb::DeployStackResponse { actions: Vec::new(), warnings });
-        }
-        let actions = self.write(|view, ids| {
+        let mut draft = |view: &View, ids: &mut IdGen| -> Result<Plan> {
             let (mut changes, actions) = admit_rollback_stack(view, stack, &steps, ids)?;
-            Found::default().complete(view, &*self.images, ids, &mut changes)?;
             pruned::record(&self.view(), stack, &mut changes);
-            Ok((changes, actions))
-        });
-        let actions = actions.await?.iter().map(action).collect();
-        Ok(pb::DeployStackResponse { actions, warnings })
+            Ok(Plan { actions, ..Plan::from(changes) })
+        };
+        let restored = draft(&view, &mut self.ids.lock())?;
+        let mut found = self.check_restored_images(restored.changes).await?;
+        let commit = Commit::of(false, request.losses_first);
+        let plan = self.submit(&mut found, WriteKind::Services, commit, &mut draft).await?;
+        if commit.defers(&plan) {
+            return Ok(pb::DeployStackResponse { losses: plan.losses, ..Default::default() });
+        }
+        Ok(pb::DeployStackResponse {
+            actions: plan.actions.iter().map(action).collect(),
+            warnings: [plan.losses, found.warnings].concat(),
+            ..Default::default()
+        })
     }
 }

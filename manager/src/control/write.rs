@@ -1,69 +1,46 @@
-//! The write path: admit against the store, propose, and retry if the store changed meanwhile.
+//! Users' writes. Each gathers its inputs, and then has `admission` plan and commit it.
 
 use std::collections::BTreeSet;
 
-use rustix::process::{Resource, getrlimit};
-use skep_api::{
-    DescriptorShares, Error, Id, IdGen, ImageInfo, Result, Service, ServiceSpec, SpecVersion, Time,
-};
+use skep_api::{Error, Id, IdGen, ImageInfo, Result, Service, ServiceSpec, SpecVersion, Time};
 use skep_manager_core::hosting::admit_stack_expiry;
 use skep_manager_core::{
-    Action, Admitted, Change, Content, Key, Object, Occasion, Prune, ServiceWrite, StackRequest,
-    Verb, View, admit_create_service, admit_owner, admit_ports, admit_put_image,
-    admit_remove_stack, admit_routes, admit_tenant_limits, admit_update_service,
-    admit_with_secret_variables, backup, bind_external, closed_ports, conceal_names,
-    excluded_imports_warning, missing_imports_warning, node_label_warning, note_scoped_deed,
-    revision, route_warnings, tenant_warnings, unapplied_network_changes, updated_template_users,
+    Action, Admitted, Change, Content, Key, Object, Plan, Prune, ServiceWrite, StackRequest, Verb,
+    View, WriteKind, admit_create_service, admit_put_image, admit_remove_stack,
+    admit_update_service, admit_with_secret_variables, backup, bind_external, closed_ports,
+    device_warnings, excluded_imports_warning, missing_imports_warning, node_label_warning,
+    revision, route_warnings, subscription_warnings, tenant_warnings, updated_template_users,
     volume_warnings,
 };
 use skep_wire::pb;
 use tokio::sync::OwnedMutexGuard;
 
+use super::admission::Commit;
 use super::exposure::admit_write;
-use super::image::{Found, Lookup, check_imports};
+use super::image::{Found, Lookup};
 use super::image_defaults::Write;
-use super::losses::effects;
 use super::{Inner, names, pruned};
 use crate::images::hold_by_most;
 use crate::raft::ProposeError;
 
-/// The most admissions of one request when the store changes before its proposal is applied. Each
-/// conflict means that another writer succeeded, so more than a few in a row do not occur in practice.
-const ADMISSIONS_MAX: usize = 20;
-
-type Admit<'a> = dyn FnMut(&View, &mut IdGen) -> Result<Vec<Change>> + 'a;
 type AdmitStack<'a> =
     dyn Fn(&View, StackRequest, &mut IdGen) -> Result<(Vec<Change>, Vec<Action>)> + Sync + 'a;
 
 impl Inner {
-    /// Admits and proposes. On success the write is committed and visible to later reads.
-    ///
-    /// Writes are serialised from admission to commit while tenants exist, so that two cannot spend one
-    /// quota, and if they add a revision.
-    pub(super) async fn write<T>(
+    /// Commits a write that needs no images, and returns the outcome of its last admission.
+    pub(super) async fn write<T: Send>(
         &self,
-        admit: impl Fn(&View, &mut IdGen) -> Result<(Vec<Change>, T)>,
+        admit: impl Fn(&View, &mut IdGen) -> Result<(Vec<Change>, T)> + Sync,
     ) -> Result<T> {
-        let (mut refused, mut must_lock) = (None, false);
-        for _ in 0..ADMISSIONS_MAX {
-            let has_tenants = self.group.reader().view().tenants().next().is_some();
-            let lock = match has_tenants || must_lock {
-                true => Some(self.write_lock.clone().lock_owned().await),
-                false => self.write_lock.clone().try_lock_owned().ok(),
-            };
-            let (changes, outcome) = self.admitted(&admit)?;
-            self.require_shell(&changes).await?;
-            must_lock = has_tenants || changes.iter().any(revision::is_recording);
-            if must_lock && lock.is_none() {
-                continue;
-            }
-            let lock = lock.filter(|_| must_lock);
-            refused = self.propose_admitted(changes, lock).await?;
-            if refused.is_none() {
-                return Ok(outcome);
-            }
-        }
-        Err(refused.unwrap_or_else(|| Error::internal("nothing was admitted")))
+        let mut outcome = None;
+        let mut draft = |view: &View, ids: &mut IdGen| -> Result<Plan> {
+            let (changes, latest) = admit(view, ids)?;
+            outcome = Some(latest);
+            Ok(changes.into())
+        };
+        let mut found = Found::default();
+        Box::pin(self.submit(&mut found, WriteKind::Plain, Commit::Always, &mut draft)).await?;
+        Ok(outcome.expect("the changes come from `admit`"))
     }
 
     /// Commits `changes`, or returns the refusal if the store has changed since their admission.
@@ -88,84 +65,13 @@ impl Inner {
         }
     }
 
-    /// Runs every check of a write and returns what to propose. A dry run stops here.
-    ///
-    /// A request with a stack-scoped credential is admitted twice: against the stack's view, so that other
-    /// stacks' objects are not found by any name, and against the whole store, where ports and names may
-    /// conflict.
+    /// Runs every check of such a write, and returns what it would propose.
     pub(super) fn admitted<T>(
         &self,
         admit: &impl Fn(&View, &mut IdGen) -> Result<(Vec<Change>, T)>,
-    ) -> Result<(Vec<Change>, T)> {
-        let mut outcome = None;
-        let changes = self.admitted_changes(&mut |view, ids| {
-            let (changes, latest) = admit(view, ids)?;
-            outcome = Some(latest);
-            Ok(changes)
-        })?;
-        Ok((changes, outcome.expect("the changes come from `admit`")))
-    }
-
-    /// Not generic, because each kind of write would get its own copy.
-    fn admitted_changes(&self, admit: &mut Admit<'_>) -> Result<Vec<Change>> {
-        let view = self.group.reader().view();
-        // The credential may have been revoked, or its tenant suspended, since the request began.
-        crate::access::stack_of(&view, self.group.reader().expiry_time(), self.caller.as_ref())?;
-        let mut changes = match &self.stack {
-            None => admit(&view, &mut self.ids.lock())?,
-            Some(stack) => {
-                // These refusals come first, because they do not depend on what others own.
-                let mut own = admit(&view.of_stack(stack), &mut self.ids.lock())?;
-                admit_owner(&view, Some(stack), &mut own)?;
-                admit(&view, &mut self.ids.lock())
-                    .map_err(|error| conceal_names(&view, stack, error))?
-            }
-        };
-        if changes.is_empty() {
-            return Ok(changes);
-        }
-        self.check_changes(&view, self.stack.as_deref(), &mut changes)?;
-        let on_behalf_of = match (self.caller, &changes[0]) {
-            // A node creates a store because a task asks for it.
-            (Some(skep_api::Caller::Node(_)), Change::Create(store)) => {
-                Some(store.meta().stack.clone())
-            }
-            _ => self.stack.clone(),
-        };
-        note_scoped_deed(
-            &view,
-            on_behalf_of.as_deref(),
-            self.by.clone(),
-            &mut self.ids.lock(),
-            &mut changes,
-        );
-        changes.extend(self.new_revisions(&view, &changes));
-        skep_manager_core::replication::guard_group(&view, &mut changes);
-        Ok(changes)
-    }
-
-    /// Records the owners of `changes`, and checks them for a caller that is limited to `stack`.
-    pub(super) fn check_changes(
-        &self,
-        view: &View,
-        stack: Option<&str>,
-        changes: &mut Vec<Change>,
-    ) -> Result<()> {
-        admit_owner(view, stack, changes)?;
-        skep_manager_core::admit_docker_api(view, self.role(view)?, changes)?;
-        skep_manager_core::admit_volumes(view, stack, changes)?;
-        skep_manager_core::note_scoped_images(view, stack, changes);
-        skep_manager_core::note_rollouts(view, changes);
-        admit_tenant_limits(view, changes)?;
-        skep_manager_core::admit_store_scopes(view, changes)?;
-        skep_manager_core::replication::admit_replication(view, changes)?;
-        admit_ports(view, stack, changes, published_ports_max())?;
-        let visible = stack.map_or_else(|| view.clone(), |stack| view.of_stack(stack));
-        admit_routes(view, &visible, changes)?;
-        skep_manager_core::admit_upstreams(view, changes)?;
-        backup::admit(view, changes)?;
-        crate::certificates::admit(view, stack, changes, self.group.reader().date())?;
-        check_imports(view, &*self.images, stack, changes)
+    ) -> Result<Vec<Change>> {
+        let mut draft = |view: &View, ids: &mut IdGen| admit(view, ids).map(|it| Plan::from(it.0));
+        Ok(self.plan(&Found::default(), WriteKind::Plain, &mut draft)?.changes)
     }
 
     /// Refuses a stack outside the caller's scope, in the same words whether or not it exists.
@@ -181,9 +87,9 @@ impl Inner {
     }
 
     /// Creates an object and returns its ID.
-    pub(super) async fn create<T>(
+    pub(super) async fn create<T: Send>(
         &self,
-        admit: impl Fn(&View, &mut IdGen) -> Result<Admitted<T>>,
+        admit: impl Fn(&View, &mut IdGen) -> Result<Admitted<T>> + Sync,
     ) -> Result<pb::Created> {
         let id = self.write(|view, ids| {
             let Admitted { id, changes } = admit(view, ids)?;
@@ -196,8 +102,8 @@ impl Inner {
     pub(super) async fn remove<T>(
         &self,
         name: &str,
-        find: impl Fn(&View, &str) -> Result<(Id<T>, String)>,
-        admit: impl Fn(&View, Id<T>) -> Result<Vec<Change>>,
+        find: impl Fn(&View, &str) -> Result<(Id<T>, String)> + Sync,
+        admit: impl Fn(&View, Id<T>) -> Result<Vec<Change>> + Sync,
     ) -> Result<pb::Removed> {
         self.write(|view, _| {
             let (id, name) = find(view, name)?;
@@ -215,14 +121,7 @@ impl Inner {
         before: Option<&Service>,
         found: &mut Found,
     ) -> Result<()> {
-        found.warnings.extend(route_warnings(&self.group.reader().view(), spec));
-        found.warnings.extend(closed_ports(&self.group.reader().view(), spec));
-        found.warnings.extend(node_label_warning(&self.group.reader().view(), spec));
-        found.warnings.extend(volume_warnings(&self.group.reader().view(), spec));
-        found.warnings.extend(backup::warnings(&self.group.reader().view(), spec));
-        found
-            .warnings
-            .extend(skep_manager_core::device_warnings(&self.group.reader().view(), spec));
+        found.warnings.extend(spec_warnings(&self.group.reader().view(), spec));
         if skep_api::ExternalServer::is_bound(spec) {
             return Ok(());
         }
@@ -285,28 +184,24 @@ impl Inner {
         // Refused before its image is looked up: that may take a while.
         admit_create_service(&self.view(), spec.clone(), &mut self.ids.lock())?;
         self.pin(lookup, &mut spec, None, &mut found).await?;
-        found.hold(&self.group, &self.store).await?;
         let stack = spec.labels.get(skep_api::STACK_LABEL).or(self.stack.as_ref());
         let stack = stack.map_or("", String::as_str);
-        let created = self
-            .create(|view, ids| {
-                let id = std::cell::Cell::new(Id::from_u128(0));
-                let create = |view: &View, spec, ids: &mut IdGen| {
-                    admit_create_service(view, spec, ids)
-                        .inspect(|it| id.set(it.id))
-                        .map(|it| it.changes)
-                };
-                let service = (stack, spec.clone());
-                let mut changes =
-                    admit_with_secret_variables(view, service, &found.secrets, ids, &create)?;
-                found.complete(view, &*self.images, ids, &mut changes)?;
-                Ok(Admitted { id: id.get(), changes })
-            })
-            .await?;
-        if let Ok(id) = created.id.parse() {
-            found.warnings.extend(self.written_warnings(id));
-        }
-        Ok(pb::CreateServiceResponse { id: created.id, warnings: found.warnings })
+        let (secrets, mut id) = (std::mem::take(&mut found.secrets), Id::from_u128(0));
+        let mut draft = |view: &View, ids: &mut IdGen| -> Result<Plan> {
+            let created = std::cell::Cell::new(id);
+            let create = |view: &View, spec, ids: &mut IdGen| {
+                admit_create_service(view, spec, ids)
+                    .inspect(|it| created.set(it.id))
+                    .map(|it| it.changes)
+            };
+            let service = (stack, spec.clone());
+            let changes = admit_with_secret_variables(view, service, &secrets, ids, &create)?;
+            id = created.get();
+            Ok(changes.into())
+        };
+        self.submit(&mut found, WriteKind::Services, Commit::Always, &mut draft).await?;
+        found.warnings.extend(self.written_warnings(id));
+        Ok(pb::CreateServiceResponse { id: id.to_string(), warnings: found.warnings })
     }
 
     pub(super) async fn update_service(
@@ -344,32 +239,21 @@ impl Inner {
             }
         };
         let secrets = std::mem::take(&mut found.secrets);
-        let update = |view: &View, ids: &mut IdGen| {
+        let mut draft = |view: &View, ids: &mut IdGen| {
             admit_write(view, (before, request.version), write.clone(), &secrets, ids)
+                .map(Plan::from)
         };
-        let planned = update(&view, &mut self.ids.lock())?;
-        let queues = self.check_subscriptions(&view, &planned).await;
         if request.rollback {
-            found = self.check_restored_images(planned).await?;
+            let restored = draft(&view, &mut self.ids.lock())?;
+            found = self.check_restored_images(restored.changes).await?;
         }
-        let admit = |view: &View, ids: &mut IdGen| -> Result<_> {
-            let mut changes = update(view, ids)?;
-            found.complete(view, &*self.images, ids, &mut changes)?;
-            changes.extend(view.resubmission(id, &changes));
-            let removals = effects(view, &changes, Occasion::Update);
-            Ok((changes, removals))
-        };
-        if self.announcement.is_some()
-            && let Some(warnings) =
-                self.announce(&self.admitted(&admit)?.0, Occasion::Update, &queues)
-        {
-            return Ok(pb::UpdateServiceResponse { warnings });
+        let commit = Commit::of(false, request.losses_first);
+        let plan = self.submit(&mut found, WriteKind::Update(id), commit, &mut draft).await?;
+        if commit.defers(&plan) {
+            return Ok(pb::UpdateServiceResponse { losses: plan.losses, ..Default::default() });
         }
-        found.hold(&self.group, &self.store).await?;
-        let removals = self.write(admit).await?;
-        found.warnings.extend(queues.into_iter().chain(removals));
-        found.warnings.extend(self.written_warnings(id));
-        Ok(pb::UpdateServiceResponse { warnings: found.warnings })
+        let warnings = [found.warnings, plan.losses, self.written_warnings(id)].concat();
+        Ok(pb::UpdateServiceResponse { warnings, ..Default::default() })
     }
 
     /// Deploys a stack. The whole request is admitted first, then written, in one entry if it fits.
@@ -382,14 +266,15 @@ impl Inner {
     ) -> Result<pb::DeployStackResponse> {
         let lookup = Lookup::parse(&request.resolve_image)?;
         self.expect_own_stack(&request.stack)?;
-        let is_dry_run = request.dry_run;
+        let commit = Commit::of(request.dry_run, request.losses_first);
         let mut stack = stack_request(request)?;
         let view = self.view();
         let mut found = Found::default();
         found.warnings.extend(stack.services.iter_mut().flat_map(|it| bind_external(&view, it)));
         // Admission does so too, but the warnings about routes must see the passwords.
         stack.keep_logins(&view);
-        admit_stack(&view, stack.clone(), &mut self.ids.lock())?;
+        // Refused before its images are looked up: that may take a while.
+        let (unpinned, _) = admit_stack(&view, stack.clone(), &mut self.ids.lock())?;
         (found.is_deploy, found.configs) = (true, stack.configs.clone());
         let (whole, scope) = (self.group.reader().view(), self.stack.as_deref());
         for spec in &mut stack.services {
@@ -399,54 +284,44 @@ impl Inner {
             self.pin(lookup, spec, view.service_named(&spec.name), &mut found).await?;
         }
         stack.secrets.append(&mut found.secrets);
-        found.warnings.extend(unapplied_network_changes(&view, &stack.stack, &stack.networks));
-        found.warnings.extend(stack.replaced_content_warnings(&view));
-        let now = self.group.reader().clock.now();
-        let admit = |view: &View, ids: &mut IdGen| -> Result<_> {
-            let (mut changes, actions) = admit_stack(view, stack.clone(), ids)?;
-            found.complete(view, &*self.images, ids, &mut changes)?;
-            pruned::record(&self.view(), &stack.stack, &mut changes);
-            if let Some(expires) = expires {
-                changes.extend(admit_stack_expiry(view, &stack.stack, expires, now)?);
-            }
-            let removals = effects(view, &changes, Occasion::Deploy(&stack));
-            Ok((changes, (actions, removals)))
-        };
-        let (changes, (mut actions, mut removals)) = self.admitted(&admit)?;
         if lookup != Lookup::Never {
-            Box::pin(self.check_successors(&view, &changes)).await?;
+            Box::pin(self.check_successors(&view, &unpinned, &stack.services)).await?;
         }
-        let queues = self.check_subscriptions(&self.view(), &changes).await;
-        let mut predicted = Vec::new();
-        if is_dry_run {
-            mark_new_runs(&self.view(), &changes, &mut actions);
-            predicted.extend(self.predict_shell(&changes, &stack.services));
+        let mut draft = |view: &View, ids: &mut IdGen| -> Result<Plan> {
+            let (mut changes, actions) = admit_stack(view, stack.clone(), ids)?;
+            pruned::record(&self.view(), &stack.stack, &mut changes);
+            Ok(Plan { actions, ..Plan::from(changes) })
+        };
+        let kind = WriteKind::Deploy { stack: &stack, expires };
+        let mut plan = self.submit(&mut found, kind, commit, &mut draft).await?;
+        if commit.defers(&plan) {
+            return Ok(pb::DeployStackResponse { losses: plan.losses, ..Default::default() });
         }
-        let first =
-            (!is_dry_run).then(|| self.announce(&changes, Occasion::Deploy(&stack), &queues));
-        self.group.check_proposal(changes)?;
-        if let Some(warnings) = first.flatten() {
-            return Ok(pb::DeployStackResponse { actions: Vec::new(), warnings });
-        } else if !is_dry_run {
-            found.hold(&self.group, &self.store).await?;
-            (actions, removals) = self.write(admit).await?;
-            let view = self.view();
-            let deployed = stack.services.iter().filter_map(|spec| view.service_named(&spec.name));
-            let warnings: BTreeSet<_> =
-                deployed.flat_map(|service| self.written_warnings(service.id)).collect();
-            found.warnings.extend(warnings);
-            found.warnings.extend(expiry_notice(&view, &stack.stack));
+        let view = self.view();
+        let (of_services, of_expiry) = if commit == Commit::Never {
+            mark_new_runs(&view, &plan.changes, &mut plan.actions);
+            let expiry = expires.map(|when| format!("the expiry would be set to {when}"));
+            (self.predict_shell(&plan.changes, &stack.services), expiry)
         } else {
-            found.warnings.extend(predicted);
-            found.warnings.extend(expires.map(|when| format!("the expiry would be set to {when}")));
-        }
-        found.warnings.extend(removals.into_iter().chain(queues));
-        let actions = actions.iter().map(action).collect();
-        Ok(pb::DeployStackResponse { actions, warnings: found.warnings })
+            let deployed = stack.services.iter().filter_map(|spec| view.service_named(&spec.name));
+            let written = deployed.flat_map(|service| self.written_warnings(service.id));
+            (written.collect(), expiry_notice(&view, &stack.stack))
+        };
+        let warnings = found.warnings.into_iter().chain(plan.warnings).chain(of_services);
+        Ok(pb::DeployStackResponse {
+            actions: plan.actions.iter().map(action).collect(),
+            warnings: warnings.chain(of_expiry).chain(plan.losses).collect(),
+            ..Default::default()
+        })
     }
 
     /// Refuses to prune a service that runs for a new one that has no image.
-    async fn check_successors(&self, view: &View, changes: &[Change]) -> Result<()> {
+    async fn check_successors(
+        &self,
+        view: &View,
+        changes: &[Change],
+        pinned: &[ServiceSpec],
+    ) -> Result<()> {
         let runs = |id| view.tasks_of(id).any(|it| it.status.state == skep_api::TaskState::Running);
         let pruned = changes.iter().find_map(|change| match change {
             Change::Remove(Key::Service(id)) if runs(*id) => view.service(*id),
@@ -454,11 +329,12 @@ impl Inner {
         });
         for change in changes {
             if let (Some(old), Change::Create(Object::Service(new))) = (pruned, change)
-                && self.lacks_image(&new.spec).await
+                && let Some(new) = pinned.iter().find(|it| it.name == new.spec.name)
+                && self.lacks_image(new).await
             {
                 return Err(Error::invalid(format!(
                     "service {} would be removed, but the swarm has no image {} for service {}",
-                    old.spec.name, new.spec.task.component.image, new.spec.name
+                    old.spec.name, new.task.component.image, new.name
                 ))
                 .hint("build or load the image, or deploy without --prune"));
             }
@@ -469,7 +345,7 @@ impl Inner {
     /// Replaces the content of a secret or a config.
     pub(super) async fn rotate(
         &self,
-        admit: impl Fn(&View, &mut IdGen) -> Result<(Vec<Change>, Vec<Action>)>,
+        admit: impl Fn(&View, &mut IdGen) -> Result<(Vec<Change>, Vec<Action>)> + Sync,
     ) -> Result<pb::RotateResponse> {
         let written = self.write(|view, ids| {
             let (changes, actions) = admit(view, ids)?;
@@ -477,7 +353,8 @@ impl Inner {
         });
         let (before, changes, actions) = written.await?;
         let view = self.view();
-        let mut warnings = BTreeSet::from_iter(self.check_subscriptions(&before, &changes).await);
+        let apps = self.open_subscribers(&before, &changes).await;
+        let mut warnings = BTreeSet::from_iter(subscription_warnings(&before, &changes, &apps));
         for spec in updated_template_users(&view, &actions) {
             // The rotation is committed, so it must not be reported as failed.
             warnings.extend(Box::pin(self.check_exposure(spec, &[])).await.unwrap_or_default());
@@ -518,9 +395,15 @@ impl Inner {
     }
 }
 
-/// How many ports this node could publish. Nodes with a lower limit enforce their own.
-fn published_ports_max() -> usize {
-    DescriptorShares::of(getrlimit(Resource::Nofile).current).published_ports
+/// The warnings about a spec that do not depend on its image.
+fn spec_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
+    let mut warnings = route_warnings(view, spec);
+    warnings.extend(closed_ports(view, spec));
+    warnings.extend(node_label_warning(view, spec));
+    warnings.extend(volume_warnings(view, spec));
+    warnings.extend(backup::warnings(view, spec));
+    warnings.extend(device_warnings(view, spec));
+    warnings
 }
 
 /// Marks the unchanged migrations that would run again. This is only for a dry run, because
@@ -578,14 +461,24 @@ fn all<P, D: TryFrom<P, Error = skep_wire::WireError>>(messages: Vec<P>) -> Resu
     messages.into_iter().map(|message| D::try_from(message).map_err(Error::from)).collect()
 }
 
-/// Converts an action for display, as in `Creating service web`.
 pub(super) fn action(action: &Action) -> pb::Action {
-    let (kind, id) = action.key.parts();
+    let verb = match action.verb {
+        Verb::Create => pb::ActionVerb::Create,
+        Verb::Update => pb::ActionVerb::Update,
+        Verb::Remove => pb::ActionVerb::Remove,
+    };
+    let kind = match action.key {
+        Key::Service(_) => pb::ActionKind::Service,
+        Key::Network(_) => pb::ActionKind::Network,
+        Key::Secret(_) => pb::ActionKind::Secret,
+        Key::Config(_) => pb::ActionKind::Config,
+        _ => pb::ActionKind::Other,
+    };
     pb::Action {
-        verb: action.verb.progressive().to_owned(),
-        kind: kind.to_owned(),
+        verb: verb.into(),
+        kind: kind.into(),
         name: action.name.clone(),
-        id,
+        id: action.key.parts().1,
         changes: action.changes.iter().map(|part| (*part).to_owned()).collect(),
     }
 }

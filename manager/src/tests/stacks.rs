@@ -138,7 +138,7 @@ async fn the_last_pruned_services_are_kept_until_their_stack_is_removed() {
     assert_eq!(shown.spec.task.component.registry_auth, None);
 
     let targets = vec![pb::RollbackTarget { service: shown.id.to_string(), version: None }];
-    let request = pb::RollbackStackRequest { stack: "s".into(), targets, remove: vec![] };
+    let request = pb::RollbackStackRequest { stack: "s".into(), targets, ..Default::default() };
     StacksClient::new(world.channel.clone()).rollback_stack(request).await.expect("rolled back");
     let view = world.manager.view();
     assert_eq!(view.service_named("s_2").expect("back").spec.task.component.registry_auth, auth);
@@ -156,32 +156,25 @@ async fn a_write_that_gives_something_up_is_left_out_while_its_client_wants_the_
         let mut spec = spec("s_web", 0);
         spec.task.component.env = vec![env.to_owned()];
         let (stack, services) = ("s".into(), vec![(&spec).into()]);
-        let message = pb::DeployStackRequest { stack, services, ..Default::default() };
-        let mut request = tonic::Request::new(message);
-        if asks {
-            let record = skep_api::LossesFirst::default();
-            skep_wire::add_record(request.metadata_mut(), &record).unwrap();
-        }
-        let response = world.control().deploy_stack(request).await.expect("admitted");
-        let marks = skep_wire::records_of(response.metadata()).unwrap().encode();
-        let listed = response.get_ref().warnings.iter().any(|it| it.contains("variable TOKEN"));
+        let request =
+            pb::DeployStackRequest { stack, services, losses_first: asks, ..Default::default() };
+        let response = world.control().deploy_stack(request).await.expect("admitted").into_inner();
+        let lists = |lines: &[String]| lines.iter().any(|it| it.contains("variable TOKEN"));
         let view = world.manager.view();
         let stored = view.service_named("s_web").expect("there").spec.task.component.env.concat();
-        (String::from_utf8(marks).unwrap(), listed, stored)
+        (lists(&response.losses), lists(&response.warnings), stored)
     };
-    let (none, marked) = ("{}".to_owned(), r#"{"losses-first":{}}"#.to_owned());
-    assert_eq!(deploy("TOKEN=1", true).await, (none.clone(), false, "TOKEN=1".to_owned()));
-    assert_eq!(deploy("A=1", true).await, (marked, true, "TOKEN=1".to_owned()));
-    assert_eq!(deploy("A=1", false).await, (none, true, "A=1".to_owned()));
+    assert_eq!(deploy("TOKEN=1", true).await, (false, false, "TOKEN=1".to_owned()));
+    assert_eq!(deploy("A=1", true).await, (true, false, "TOKEN=1".to_owned()));
+    assert_eq!(deploy("A=1", false).await, (false, true, "A=1".to_owned()));
 
     deploy("TOKEN=2", false).await;
     let web = || world.manager.view().service_named("s_web").expect("there").clone();
     let targets = vec![pb::RollbackTarget { service: web().id.to_string(), version: None }];
-    let undo = pb::RollbackStackRequest { stack: "s".into(), targets, remove: vec![] };
-    let mut request = tonic::Request::new(undo);
-    skep_wire::add_record(request.metadata_mut(), &skep_api::LossesFirst::default()).unwrap();
+    let request =
+        pb::RollbackStackRequest { stack: "s".into(), targets, remove: vec![], losses_first: true };
     let listed = StacksClient::new(world.channel.clone()).rollback_stack(request).await.unwrap();
-    assert!(listed.get_ref().warnings.iter().any(|it| it.contains("variable TOKEN")));
+    assert!(listed.get_ref().losses.iter().any(|it| it.contains("variable TOKEN")));
     assert_eq!(web().spec.task.component.env, ["TOKEN=2"]);
     world.manager.shutdown().await;
 }

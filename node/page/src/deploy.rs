@@ -47,7 +47,7 @@ pub(crate) struct Deployed {
 
 #[derive(Serialize)]
 struct Action {
-    verb: String,
+    verb: &'static str,
     kind: String,
     name: String,
     changes: Vec<String>,
@@ -84,11 +84,15 @@ pub(crate) async fn deploy(
         _ => api.stack_expiries().deploy_expiring_stack(request).await,
     };
     let answer = answer.map_err(|status| from_status(&status))?;
-    let pb::DeployStackResponse { actions, warnings: further } = answer.into_inner();
+    let pb::DeployStackResponse { actions, warnings: further, .. } = answer.into_inner();
     warnings.extend(further);
     let action = |action: pb::Action| {
-        let pb::Action { verb, kind, name, changes, .. } = action;
-        Action { verb, kind, name, changes }
+        let verb = match action.verb() {
+            pb::ActionVerb::Create => "create",
+            pb::ActionVerb::Update => "update",
+            pb::ActionVerb::Remove => "remove",
+        };
+        Action { verb, kind: action.kind().to_string(), name: action.name, changes: action.changes }
     };
     Ok(Json(Deployed { stack, warnings, actions: actions.into_iter().map(action).collect() }))
 }

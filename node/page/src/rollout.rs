@@ -44,7 +44,11 @@ pub(crate) async fn act(
         Act::Promote { service, force } => {
             rollouts.promote_rollout(pb::PromoteRolloutRequest { service, force }).await
         }
-        Act::Abort { service } => rollouts.abort_rollout(pb::AbortRolloutRequest { service }).await,
+        Act::Abort { service } => {
+            let request = pb::AbortRolloutRequest { service, ..Default::default() };
+            let done = rollouts.abort_rollout(request).await;
+            done.map(|response| response.map(|it| it.rollout.unwrap_or_default()))
+        }
     };
     Ok(shown(response.map_err(refused)?.get_ref()))
 }

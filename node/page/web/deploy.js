@@ -40,12 +40,13 @@ export function deploy(show) {
 }
 
 function differences({ actions, warnings }) {
-  const signs = { Creating: "+", Updating: "~", Removing: "−" };
-  const lines = actions.filter((action) => action.verb !== "Updating" || action.changes.length > 0);
+  const signs = { create: "+", update: "~", remove: "−" };
+  const labels = { create: "Creating", update: "Updating", remove: "Removing" };
+  const lines = actions.filter((action) => action.verb !== "update" || action.changes.length > 0);
   return h("section", { key: "told", class: "differences", "aria-labelledby": "differences" },
     h("h2", { id: "differences" }, lines.length > 0 ? "Planned changes" : "Nothing will change"),
     h("ul", null, lines.map(({ verb, kind, name, changes }) =>
-      h("li", { "data-verb": verb }, h("span", { class: "sign", "aria-label": verb }, signs[verb] ?? "·"),
+      h("li", { "data-verb": verb }, h("span", { class: "sign", "aria-label": labels[verb] }, signs[verb] ?? "·"),
         ` ${kind} `, h("strong", null, name), changes.length > 0 && h("span", { class: "soft" }, ` ${changes.join(", ")}`)))),
     warnings.map((warning) => h("p", { class: "soft" }, warning)));
 }

@@ -16,7 +16,7 @@ pub fn runs_in_shell(service: &Service) -> bool {
 }
 
 /// Refuses a health script that is known not to run.
-pub fn admit_shell_use(view: &View, service: &Service) -> Result<()> {
+pub(crate) fn admit_shell_use(view: &View, service: &Service) -> Result<()> {
     admit_health_script(view, service).map_err(|error| Error {
         message: format!("service {}: {}", service.spec.name, error.message),
         ..error

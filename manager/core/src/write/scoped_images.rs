@@ -14,7 +14,7 @@ pub(crate) fn is_incomplete(image: &str) -> bool {
 }
 
 /// Adds and removes the records of `changes`. `scope` is the stack that the caller is limited to.
-pub fn note_scoped_images(view: &View, scope: Option<&str>, changes: &mut Vec<Change>) {
+pub(crate) fn note_scoped_images(view: &View, scope: Option<&str>, changes: &mut Vec<Change>) {
     let record = |change: &Change| match change {
         Change::Create(Object::Service(service)) | Change::Update(Object::Service(service)) => {
             let (key, image) = (service.id.to_string(), &service.spec.task.component.image);

@@ -13,7 +13,7 @@ use skep_api::{
 };
 use skep_manager_core::hosting::{Invitation, Starter};
 use skep_manager_core::{
-    Change, ENTRY_CHANGES_MAX, StackRequest, View, admit_stack, missing_imports_warning,
+    Admission, Change, ENTRY_CHANGES_MAX, StackRequest, View, admit_stack, missing_imports_warning,
     route_warnings,
 };
 use skep_wire::pb;
@@ -155,8 +155,10 @@ impl Inner {
         let (mut changes, after) = invitation.admit_tenant(view, name, proof, now, ids)?;
         if let Some(Prepared { stack, found, .. }) = starter {
             let (mut deployed, _) = admit_stack(&after, stack.clone(), ids)?;
-            found.complete(&after, &*self.images, ids, &mut deployed)?;
-            self.check_changes(&after, Some(name), &mut deployed)?;
+            self.with_admission(&after, found, |admission| {
+                admission.complete(&after, &mut deployed)?;
+                Admission { stack: Some(name), ..admission }.check(&after, &mut deployed)
+            })?;
             changes.append(&mut deployed);
         }
         if changes.len() > VISITOR_CHANGES_MAX {

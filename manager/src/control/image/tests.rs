@@ -1,6 +1,6 @@
 use parking_lot::Mutex;
 use skep_api::{Id, Need, TaskSpec, Time, WorkloadKind};
-use skep_manager_core::{Entry, Store};
+use skep_manager_core::{Admission, Change, Entry, Object, Store};
 
 use super::*;
 
@@ -154,10 +154,10 @@ async fn a_service_says_what_its_image_is_as_long_as_that_is_known() {
         pin(&registry, Lookup::Always, &mut spec, before, &mut found).await.expect("pinned");
         let next = Service { spec: Arc::new(spec), ..stored.clone() };
         let mut changes = vec![Change::Update(Object::Service(next))];
-        found.note(&view, &registry, &mut changes).expect("in order");
-        let [Change::Update(Object::Service(noted))] = changes.as_slice() else {
-            panic!("{image}: {changes:?}")
-        };
+        let facts = |image: &str| found.facts(&registry, image);
+        let admission = Admission { image: &facts, ..Admission::unrestricted() };
+        admission.complete(&view, &mut changes).expect("in order");
+        let noted = changes.iter().find_map(Change::written_service).expect("the service");
         assert_eq!(noted.workload.as_ref().map(|workload| workload.kind), kind, "{image}");
     }
 }

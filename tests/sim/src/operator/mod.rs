@@ -6,7 +6,7 @@
 //! | [`commands`] | what the operator can do | a row of its table |
 //! | [`stack`] | the commands that deploy a file or restore a revision | the same |
 //! | [`restores`] | backups, restores and the data that they replace | the same |
-//! | [`control`] | the managers' write path | each new step of `manager/src/control/write.rs` |
+//! | [`control`] | the managers' write path | each new step of `Admission::complete` |
 //! | [`model`] | what was requested, and what the nodes received and ran | a fact |
 //! | [`shipped`] | the revisions and pins that the operator has seen | a fact |
 //! | [`promises`] | the invariants | a file |

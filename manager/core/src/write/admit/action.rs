@@ -27,17 +27,6 @@ pub enum Verb {
     Remove,
 }
 
-impl Verb {
-    /// The word that Docker's client prints: `Creating`, `Updating`, `Removing`.
-    pub const fn progressive(self) -> &'static str {
-        match self {
-            Self::Create => "Creating",
-            Self::Update => "Updating",
-            Self::Remove => "Removing",
-        }
-    }
-}
-
 /// A request's actions so far.
 pub(super) struct Actions {
     draft: Draft,

@@ -30,7 +30,7 @@ pub fn note_deed(view: &View, by: Author, ids: &mut IdGen, changes: &mut Vec<Cha
 
 /// Like [`note_deed`], on behalf of `stack`. Each tenant has a log of its own, marked with its ID,
 /// and removed tenants share one.
-pub fn note_scoped_deed(
+pub(crate) fn note_scoped_deed(
     view: &View,
     stack: Option<&str>,
     by: Author,

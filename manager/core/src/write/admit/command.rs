@@ -122,7 +122,7 @@ pub fn admit_command(
 }
 
 /// Refuses tasks for a service whose image only exports functions.
-pub fn admit_library(spec: &ServiceSpec) -> Result<()> {
+pub(crate) fn admit_library(spec: &ServiceSpec) -> Result<()> {
     if matches!(spec.mode, Mode::Replicated { replicas: 0 }) && spec.autoscale().is_none() {
         return Ok(());
     }

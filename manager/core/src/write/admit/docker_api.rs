@@ -32,7 +32,7 @@ impl View {
 }
 
 /// Checks a write by a user with `role` against the services that have the Docker API.
-pub fn admit_docker_api(view: &View, role: Role, changes: &[Change]) -> Result<()> {
+pub(crate) fn admit_docker_api(view: &View, role: Role, changes: &[Change]) -> Result<()> {
     changes.iter().try_for_each(|change| match change {
         Change::Create(Object::Service(next)) | Change::Update(Object::Service(next)) => {
             check_service(view, role, next)

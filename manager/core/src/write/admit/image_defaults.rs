@@ -122,7 +122,10 @@ mod tests {
             let platform = "wasip3+apps,interpreters".into();
             service.workload = Some(skep_api::Workload { kind, platform, needs: vec![] });
             assert!(crate::runs_in_shell(&service));
-            assert_eq!(crate::admit_shell_use(&view, &service).is_ok(), is_admitted);
+            assert_eq!(
+                crate::query::in_shell::admit_shell_use(&view, &service).is_ok(),
+                is_admitted
+            );
         }
     }
 

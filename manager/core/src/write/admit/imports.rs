@@ -14,7 +14,7 @@ const NAMED_MAX: usize = 16;
 
 /// Checks the image that a service is about to get.
 /// `missing` are its imports that the host lacks; `stack` is the scope of the caller's credential.
-pub fn admit_imports(
+pub(crate) fn admit_imports(
     settings: &SwarmSettings,
     stack: Option<&str>,
     service: &Service,

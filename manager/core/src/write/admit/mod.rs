@@ -1,13 +1,14 @@
 //! Admission of user writes, one file per object kind.
 //!
 //! An `admit_*` function takes a view and a request and returns the changes to propose or an error,
-//! with Swarm's text where it has one. Admission is atomic: the whole request must be valid. If the
+//! with Swarm's text where it has one. [`plan`] has the steps that every write then passes.
+//! Admission is atomic: the whole request must be valid. If the
 //! store changes before the changes are applied, they all fail, and the caller admits the request
 //! again.
 
 pub(crate) mod access;
 mod action;
-mod audit;
+pub(crate) mod audit;
 pub(crate) mod authority;
 mod automation;
 pub(crate) mod blobs;
@@ -33,6 +34,7 @@ pub(crate) mod node_runs;
 mod option;
 mod ownership;
 pub(crate) mod pin;
+pub(crate) mod plan;
 mod port;
 mod port_limits;
 mod reference;
@@ -58,11 +60,11 @@ pub(crate) mod upstreams;
 
 pub use self::access::{admit_create_access, admit_remove_access};
 pub use self::action::{Action, Verb};
-pub use self::audit::{note_action, note_deed, note_scoped_deed};
+pub use self::audit::{note_action, note_deed};
 pub use self::authority::{
     NextRoot, admit_join, admit_rotate_join_token, admit_rotate_root, admit_rotate_unlock_key,
 };
-pub use self::command::{CommandJob, CommandRequest, admit_command, admit_library, is_command_job};
+pub use self::command::{CommandJob, CommandRequest, admit_command, is_command_job};
 pub use self::config::{admit_create_config, admit_remove_config, admit_update_config};
 pub use self::exposure::{
     check_exposure, check_exposure_with_templates, may_expose_files, secret_templates,
@@ -70,15 +72,14 @@ pub use self::exposure::{
 };
 pub use self::image::{admit_put_image, admit_remove_image};
 pub(crate) use self::imports::denies_wasi_0_3;
-pub use self::imports::{admit_imports, missing_imports_warning};
+pub use self::imports::missing_imports_warning;
 pub use self::network::{admit_create_network, admit_remove_network, refuse_predefined};
-pub use self::network_update::unapplied_network_changes;
 pub use self::node::{Force, admit_remove_node, admit_update_node};
 pub use self::ownership::admit_owner;
 pub(crate) use self::ownership::owns_image_name;
 pub use self::port::closed_ports;
 pub(crate) use self::port::{check_conflicts, open_port};
-pub use self::port_limits::{SWARM_PORTS, admit_ports};
+pub use self::port_limits::SWARM_PORTS;
 pub use self::rotate::{admit_rotate_config, admit_rotate_secret};
 pub use self::secret::{admit_create_secret, admit_remove_secret, admit_update_secret};
 pub use self::secret_variables::{admit_with_secret_variables, take_secret_variables};

@@ -13,7 +13,7 @@ use super::network;
 use crate::state::{Change, Object, View};
 
 /// Warnings about the changes to `networks` that a deploy of `stack` does not apply.
-pub fn unapplied_network_changes(
+pub(crate) fn unapplied_network_changes(
     view: &View,
     stack: &str,
     networks: &[NetworkSpec],

@@ -10,7 +10,7 @@
 //! | create services, networks, secrets, configs | they are named `STACK_...`, and their label names no other stack |
 //! | write and remove them, kill tasks | they belong to the stack |
 //! | give a service secrets, configs, networks | these belong to the stack |
-//! | give it volumes | they are named `STACK_...`; [`crate::admit_volumes`] then checks their owners |
+//! | give it volumes | they are named `STACK_...`; `admit_volumes` then checks their owners |
 //! | give it a loaded image | it is named `STACK_...` or `STACK/...`, or runs in the stack |
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -19,7 +19,7 @@ pub const SWARM_PORTS: [(Protocol, u16); 3] = skep_api::membership::SWARM_PORTS;
 
 /// Checks the ports that `changes` add. `stack` is the scope of the caller's credential, and
 /// `ports_max` the number of ports that the swarm may publish in total.
-pub fn admit_ports(
+pub(crate) fn admit_ports(
     view: &View,
     stack: Option<&str>,
     changes: &[Change],

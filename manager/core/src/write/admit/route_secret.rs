@@ -12,7 +12,7 @@ use crate::write::routes::passwords;
 
 /// Refuses changes that leave a route without a usable certificate source or password file. `stack`
 /// is the only stack that the caller may use, and `check` verifies the content of a secret for a host.
-pub fn admit_route_secrets(
+pub(crate) fn admit_route_secrets(
     view: &View,
     stack: Option<&str>,
     changes: &[Change],

@@ -430,7 +430,7 @@ pub(super) fn failed(act: &str, kind: &str, name: &str, error: Error) -> Error {
 
 impl StackRequest {
     /// A warning for each secret whose content the deploy does not use.
-    pub fn replaced_content_warnings(&self, view: &View) -> Vec<String> {
+    pub(crate) fn replaced_content_warnings(&self, view: &View) -> Vec<String> {
         let warning = |spec: &SecretSpec| {
             let (name, kept) = (&spec.name, kept(view, &self.stack, spec).filter(|it| !it.same)?);
             Some(format!(

@@ -33,7 +33,7 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<()> {
 
 /// A notice for each update in `changes` that has to wait for windows. Clients that do not follow a
 /// roll-out, or follow it by Docker's rules, would otherwise take it for complete.
-pub fn window_notices(view: &View, changes: &[Change]) -> Vec<String> {
+pub(crate) fn window_notices(view: &View, changes: &[Change]) -> Vec<String> {
     let notices = changes.iter().filter_map(Change::written_service).filter_map(|next| {
         let (name, window) = (&next.spec.name, next.spec.labels.get(UpdateWindow::LABEL)?);
         let is_outdated =

@@ -11,7 +11,7 @@ use crate::query::secrets::version;
 use crate::state::{Change, Key, Loan, Object, View};
 
 /// Refuses changes that leave an upstream without a usable key, or that return it to a replaced one.
-pub fn admit_upstreams(view: &View, changes: &[Change]) -> Result<()> {
+pub(crate) fn admit_upstreams(view: &View, changes: &[Change]) -> Result<()> {
     let (mut services, mut affects_secrets) = (Vec::new(), false);
     for change in changes {
         match change {

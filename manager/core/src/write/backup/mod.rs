@@ -24,8 +24,9 @@ pub use self::rebuild::{
     Pending, Progress, Request, advance, lose_nodes, lose_unlisted_store, progress,
     restored_volume, start_rebuild, volume_destination,
 };
-pub use self::settings::{admit, fork, warnings};
+pub(crate) use self::settings::admit;
 pub(crate) use self::settings::{follow_rotation, plan};
+pub use self::settings::{fork, warnings};
 pub use self::unreported::{Unreported, unreported};
 pub use self::volumes::{ChosenVolume, chosen_volumes, omitted_volumes};
 pub use crate::state::{BackupSettings, Rebuild};

@@ -169,7 +169,7 @@ pub fn fork(view: &View, set: String) -> Option<Change> {
 }
 
 /// Refuses changes that endanger the credentials, or that choose a volume which is not mounted.
-pub fn admit(view: &View, changes: &[Change]) -> Result<()> {
+pub(crate) fn admit(view: &View, changes: &[Change]) -> Result<()> {
     super::restore::check_writes(view, changes)?;
     let secret = BackupSettings::of(view).and_then(|settings| view.secret(settings.secret?));
     for change in changes {

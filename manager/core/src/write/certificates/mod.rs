@@ -25,7 +25,6 @@ use self::wanted::{Wanted, choice, wanted};
 pub use self::wanted::{tenant_wildcard, uses_dns};
 pub use crate::state::{AcmeAccount, DnsChallenge, LocalCa, PendingOrder};
 use crate::state::{Key, Renewal, View};
-pub use crate::write::admit::route_secret::admit_route_secrets;
 
 /// The state of the certificate of `host`, as its routes write it.
 pub fn status(view: &View, host: &str) -> CertificateStatus {

@@ -5,6 +5,7 @@ use skep_api::{KeyText, Secret, SecretBytes};
 use super::*;
 use crate::state::Retired;
 use crate::tests::{Cluster, cluster};
+use crate::write::admit::route_secret::admit_route_secrets;
 use crate::{Change, admit_rotate_secret, admit_update_settings};
 
 const DIRECTORY: &str = "https://ca.test/dir";

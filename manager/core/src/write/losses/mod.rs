@@ -37,7 +37,7 @@ const SECRET_NAMES: [&str; 6] = ["SPIN_VARIABLE_", "PASS", "SECRET", "TOKEN", "K
 
 /// The kind of request that makes the changes.
 #[derive(Debug, Clone, Copy)]
-pub enum Occasion<'a> {
+pub(crate) enum Occasion<'a> {
     /// An update of one service, or any rollback.
     Update,
     Deploy(&'a StackRequest),
@@ -52,7 +52,7 @@ pub fn removal_warnings(view: &View, changes: &[Change]) -> Vec<String> {
 }
 
 /// Applies the module's table to the whole swarm's `view`. Each line names its service.
-pub fn losses(view: &View, changes: &[Change], occasion: Occasion<'_>) -> Vec<String> {
+pub(crate) fn losses(view: &View, changes: &[Change], occasion: Occasion<'_>) -> Vec<String> {
     let service_of = |change: &Change| match change {
         Change::Create(Object::Service(it)) | Change::Update(Object::Service(it)) => Some(it.id),
         Change::Remove(Key::Service(id)) => Some(*id),

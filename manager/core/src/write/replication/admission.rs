@@ -22,7 +22,7 @@ use crate::write::stores::StoreName;
 const STORE_INTERFACES: [&str; 3] = ["wasi:keyvalue/", "/key-value", "/sqlite"];
 
 /// Checks `changes`, whose owners are set.
-pub fn admit_replication(view: &View, changes: &[Change]) -> Result<()> {
+pub(crate) fn admit_replication(view: &View, changes: &[Change]) -> Result<()> {
     let written = changes.iter().filter_map(Change::written);
     if !written.clone().any(|object| is_relevant(view, object)) {
         return Ok(());

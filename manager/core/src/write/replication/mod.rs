@@ -28,8 +28,7 @@ use skep_api::{Id, Node, Result, StoreGroup, StoreHome, StoreRecord};
 use skep_data_core::membership::MEMBERS_MIN;
 pub use skep_data_core::recovery::Survivor;
 
-pub(crate) use self::admission::admit_group_home;
-pub use self::admission::admit_replication;
+pub(crate) use self::admission::{admit_group_home, admit_replication};
 pub(crate) use self::assignment::assign_group;
 pub(crate) use self::conversion::new_home;
 pub use self::conversion::{conversions, due_conversions, first_home, replicate_later};

@@ -9,7 +9,7 @@ use super::passwords::secret_name;
 use crate::removal_warnings;
 use crate::state::{Change, Key, RetainedRoutes};
 use crate::tests::{Cluster, cluster, service_spec};
-use crate::write::certificates::admit_route_secrets;
+use crate::write::admit::route_secret::admit_route_secrets;
 use crate::{ServiceWrite, Store, admit_abort_rollout, admit_update_service};
 
 fn label(routes: &str) -> String {

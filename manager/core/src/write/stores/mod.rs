@@ -28,7 +28,7 @@ use skep_api::{
 
 pub use self::copies::begin_store_survey;
 pub use self::lifecycle::{Retirement, sole_data_warnings};
-pub use self::per_node::admit_store_scopes;
+pub(crate) use self::per_node::admit_store_scopes;
 pub use self::plan::StorePlan;
 pub use self::report::{HeldStore, ReportOutcome, StoreReport};
 use crate::query::needs::Resource;

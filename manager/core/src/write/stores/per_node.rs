@@ -90,7 +90,7 @@ impl StoreName {
 }
 
 /// Checks the scopes of the stores that the services in `changes` declare.
-pub fn admit_store_scopes(view: &View, changes: &[Change]) -> Result<()> {
+pub(crate) fn admit_store_scopes(view: &View, changes: &[Change]) -> Result<()> {
     let mut written = BTreeMap::new();
     for change in changes {
         match change {

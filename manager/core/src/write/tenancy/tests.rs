@@ -5,6 +5,7 @@ use skep_api::{Author, Mount, MountKind, Quota, ServiceSpec, TaskState, UpdateSt
 
 use super::*;
 use crate::tests::{Cluster, cluster, service_spec};
+use crate::write::admit::audit::note_scoped_deed;
 use crate::{admit_create_service, admit_owner, admit_remove_stack, note_deed};
 
 /// Two nodes, and the tenants `ann` with `settings` and `bob` with the defaults.
@@ -246,7 +247,7 @@ fn a_tenant_displaces_only_its_own_audit_entries() {
         let by = Author { name: scope.unwrap_or("admin").to_owned(), ..Author::default() };
         match scope {
             None => note_deed(&view, by, &mut swarm.ids, &mut changes),
-            _ => crate::note_scoped_deed(&view, scope, by, &mut swarm.ids, &mut changes),
+            _ => note_scoped_deed(&view, scope, by, &mut swarm.ids, &mut changes),
         }
         swarm.apply(changes);
     }

@@ -40,7 +40,11 @@ pub(crate) struct Claims<'a> {
 
 /// Refuses a service another stack's volume, unless a swarm-wide caller shares it on purpose. `scope`
 /// is the stack that the caller is limited to. Call it after [`crate::admit_owner`].
-pub fn admit_volumes(view: &View, scope: Option<&str>, changes: &mut Vec<Change>) -> Result<()> {
+pub(crate) fn admit_volumes(
+    view: &View,
+    scope: Option<&str>,
+    changes: &mut Vec<Change>,
+) -> Result<()> {
     let mut records = Vec::new();
     for change in &*changes {
         match change {

@@ -30,7 +30,8 @@ pub(crate) mod restored;
 pub(crate) mod warning;
 
 pub use self::abandon::admit_abandon;
-pub use self::claims::{admit_volumes, foreign_volumes};
+pub(crate) use self::claims::admit_volumes;
+pub use self::claims::foreign_volumes;
 pub use self::inventory::admit_volume_report;
 pub use self::reboots::note_orderly_stop;
 pub use self::warning::volume_warnings;

@@ -59,7 +59,8 @@ pub(super) fn deploy(model: &Model, applied: &Applied) -> Checked {
     for action in preview.actions.iter().filter(|it| matches!(it.key, Key::Service(_))) {
         let parts = match action.verb {
             Verb::Update => action.changes.clone(),
-            verb => vec![verb.progressive()],
+            Verb::Create => vec!["created"],
+            Verb::Remove => vec!["removed"],
         };
         // A deploy without a login takes that of a live version, which may have ended since.
         listed.extend(
@@ -70,8 +71,8 @@ pub(super) fn deploy(model: &Model, applied: &Applied) -> Checked {
     for name in before.keys().chain(after.keys()) {
         let parts = match (before.get(name), after.get(name)) {
             (Some(old), Some(new)) => differences(old, new),
-            (None, _) => vec![Verb::Create.progressive()],
-            (_, None) => vec![Verb::Remove.progressive()],
+            (None, _) => vec!["created"],
+            (_, None) => vec!["removed"],
         };
         seen.extend(parts.into_iter().map(|part| (name, part)));
     }

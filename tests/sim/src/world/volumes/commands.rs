@@ -8,9 +8,8 @@ use skep_api::{
 use skep_manager_core::backup::restore::{self, Order, RestoredData, StackRestore};
 use skep_manager_core::volume_moves::{self, MoveRequest};
 use skep_manager_core::{
-    Change, Content, Removal, ServiceWrite, StackRequest, View, admit_abandon, admit_owner,
-    admit_remove_stack, admit_stack, admit_update_service, admit_volumes, backup,
-    note_orderly_stop, note_rollouts, revision,
+    Change, Content, Removal, ServiceWrite, StackRequest, View, admit_abandon, admit_remove_stack,
+    admit_stack, admit_update_service, note_orderly_stop, revision,
 };
 
 use super::Site;
@@ -307,13 +306,10 @@ impl Site {
     }
 }
 
-/// The steps of the managers' write path that concern volumes and stacks.
+/// The checks of the managers' write path, and the revisions.
 fn admitted(view: &View, mut changes: Vec<Change>) -> Result<Vec<Change>> {
     if !changes.is_empty() {
-        admit_owner(view, None, &mut changes)?;
-        admit_volumes(view, None, &mut changes)?;
-        note_rollouts(view, &mut changes);
-        backup::admit(view, &changes)?;
+        skep_manager_core::Admission::unrestricted().check(view, &mut changes)?;
         let origin = ("operator", &Provenance::default(), view.time());
         changes.extend(revision::record(view, &changes, origin, &|_| Vec::new()));
     }

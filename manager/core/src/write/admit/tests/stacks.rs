@@ -2,6 +2,7 @@ use expect_test::{Expect, expect};
 use skep_api::{IdGen, NetworkSpec, RouteSpec, STACK_LABEL};
 
 use crate::tests::{Cluster, cluster, config_spec, lint, secret_spec, service_spec};
+use crate::write::admit::network_update::unapplied_network_changes;
 use crate::*;
 
 /// Makes something wrong.
@@ -45,7 +46,12 @@ pub(super) fn summary(
     let kind = |key: &Key| key.to_string().split(' ').next().unwrap_or_default().to_owned();
     let line = |a: &Action| {
         let changes: String = a.changes.iter().map(|part| format!(" {part}")).collect();
-        format!("{} {} {}{changes}\n", a.verb.progressive(), kind(&a.key), a.name)
+        let verb = match a.verb {
+            Verb::Create => "Creating",
+            Verb::Update => "Updating",
+            Verb::Remove => "Removing",
+        };
+        format!("{verb} {} {}{changes}\n", kind(&a.key), a.name)
     };
     let mut text: String = actions.iter().map(line).collect();
     text.push_str(&format!("{} changes\n", changes.len()));

@@ -7,7 +7,7 @@ use skep_api::{AssignmentKey, Id, Item, ItemDecoder, Secret, SecretBytes, Servic
 use super::*;
 use crate::state::Key;
 use crate::tests::secret_spec;
-use crate::write::certificates::admit_route_secrets;
+use crate::write::admit::route_secret::admit_route_secrets;
 use crate::{Assigner, admit_create_secret, admit_rotate_secret, admit_routes};
 
 fn users(cost: u32) -> String {
