@@ -12,7 +12,6 @@ use skep_api::{
 use super::map::Counts;
 use super::table::{ambiguous, not_found};
 use super::{Field, FieldKey, Load, NodeSummary, Progress, Tables};
-use crate::state::Change;
 
 /// An immutable snapshot of the store. It is cheap to clone and to keep.
 #[derive(Clone, Debug, PartialEq)]
@@ -573,7 +572,7 @@ mod tests {
             let spec = NetworkSpec { name: name.to_owned(), ..NetworkSpec::default() };
             let id = Id::from_u128(raw);
             let network = Network { id, meta: Meta::default(), spec, subnet: String::new() };
-            cluster.apply(vec![Change::Create(Object::Network(network))]);
+            cluster.apply(vec![crate::Change::Create(Object::Network(network))]);
         }
         let view = cluster.view();
         let name = |found: Result<&Network, Error>| match found {
