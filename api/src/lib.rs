@@ -38,7 +38,7 @@ pub use base::timetable::{Timetable, zoned_time};
 pub use base::token_bucket::{RefillRate, TokenBucket};
 pub use base::units::{Bytes, NanoCpus, ParseUnitError};
 pub use call_options::{AnyCopy, Leaving, LossesFirst, MarkedEnd, MovingVolumes, Pruning};
-pub use codec::{Detail, FrozenLabels, ItemDecoder, Notice, Provisioner, Subject, TaskCause};
+pub use codec::{Detail, FrozenLabels, Notice, Provisioner, Subject, TaskCause};
 pub use image::allowed_host::AllowedHost;
 pub use image::app::{App, AppComponent, AppRoute, AppVariable, RouteHandler, StaticSite};
 pub use image::app_route::{RouteCaptures, RoutePattern};
@@ -56,15 +56,13 @@ pub use node::assignment::{
 };
 pub use node::backup::BackupPlan;
 pub use node::condition::{NodeCondition, NodeConditions, RaisedCondition};
-pub use node::extension::{
-    FileTemplates, GrantExtension, NodeExtension, PortAddress, StartConditions,
-};
 pub use node::grant::{
-    DirGrant, DirSource, FileGrant, FileSource, Grant, Limits, NetworkGrant, SCRATCH_DEFAULT,
+    DirGrant, DirSource, FileGrant, FileSource, FileTemplates, Grant, Limits, NetworkGrant,
+    SCRATCH_DEFAULT, StartConditions,
 };
-pub use node::item::{Item, ItemKey, ItemUpdate};
 pub use node::node_runs::{NodeRuns, RunTotals, ScheduleGrant};
 pub use node::session_timing::SessionTiming;
+pub use node::settings::{NodeSettings, PortAddress};
 pub use node::slot::{SlotGrant, Verdict, WritesRefused};
 pub use node::standard_streams::StandardStreams;
 pub use node::storage::{StorageGrant, TenantStorage, Tombstone, Tombstones};

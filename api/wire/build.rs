@@ -8,11 +8,12 @@ use protox::prost_reflect::{DescriptorPool, MessageDescriptor};
 
 /// Messages with a field that holds a secret: their `Debug` is written by hand in
 /// `src/redact.rs`, so that no debug print shows one.
-const NO_DERIVED_DEBUG: [&str; 27] = [
+const NO_DERIVED_DEBUG: [&str; 28] = [
     "skep.v1.SecretSpec",
     "skep.v1.StoreReport",
     "skep.v1.ComponentSpec",
     "skep.v1.Content",
+    "skep.v1.CertificateShard",
     "skep.v1.Assignment",
     "skep.v1.PullImageRequest",
     "skep.v1.PushImageRequest",

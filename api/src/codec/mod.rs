@@ -5,9 +5,6 @@
 //!
 //! | Data | Carrier | File |
 //! |---|---|---|
-//! | Grant and node extensions, routes, store tables, tombstones | JSON in a config item with a reserved ID | `items` |
-//! | The options of routes | A second list in the routes' JSON; the first has closed routes in their place | `routes` |
-//! | Route certificates | JSON in a secret item with a reserved ID | `items` |
 //! | A node's capabilities | An engine label; for released nodes, their level and platforms | `capabilities` |
 //! | The capabilities that an image needs | Suffixes of its platform | `capabilities` |
 //! | A node's conditions | An engine label | `conditions` |
@@ -30,20 +27,16 @@
 
 mod capabilities;
 mod conditions;
-mod decoder;
 mod devices;
 mod engine;
 mod fields;
 mod frozen_labels;
-mod items;
 mod node_dates;
 mod provisioner;
 mod released;
-mod routes;
 mod store_home;
 mod texts;
 
-pub use self::decoder::ItemDecoder;
 pub use self::frozen_labels::FrozenLabels;
 pub use self::provisioner::Provisioner;
 pub(crate) use self::texts::DiskSymptom;

@@ -4,13 +4,14 @@
 //! of their networks, the ports published on every node, and the addresses of the nodes that these
 //! refer to.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::{
-    Config, Grant, Id, Network, Node, PortConfig, Protocol, RestartPolicy, Secret, SecretBytes,
-    Service, Task, TaskState, TaskStatus, Time, WorkloadKind,
+    Config, Grant, Id, Network, Node, NodeSettings, PortConfig, Protocol, RestartPolicy,
+    RouteBackend, RouteCertificate, Secret, SecretBytes, Service, ServiceRoutes, StoreTable, Task, TaskState, TaskStatus, Time, Tombstones, WorkloadKind,
 };
 
 /// One message of the assignments stream.
@@ -48,6 +49,18 @@ pub enum AssignmentItem {
     Port(PortRoute),
     /// A node that local tasks communicate with.
     Peer(PeerNode),
+    /// The settings of the node as a whole. Without this item, the default applies.
+    Node(Arc<NodeSettings>),
+    /// The routes of a service.
+    Routes(Arc<ServiceRoutes>),
+    /// The tasks behind the routes of a service.
+    Backend(Arc<RouteBackend>),
+    /// The stores that the node uses or hosts.
+    Stores(Arc<StoreTable>),
+    /// The removed tenants, whose data the node must delete.
+    Tombstones(Arc<Tombstones>),
+    /// The route certificates of one [shard](RouteCertificate::shard).
+    Certificates(usize, Arc<[RouteCertificate]>),
 }
 
 /// The key of an item.
@@ -65,9 +78,35 @@ pub enum AssignmentKey {
     Port(Protocol, u16),
     /// A node that local tasks communicate with.
     Peer(Id<Node>),
+    /// The node's settings.
+    Node,
+    /// A service's routes.
+    Routes(Id<Service>),
+    /// The tasks behind a service's routes.
+    Backend(Id<Service>),
+    /// The table of stores.
+    Stores,
+    /// The removed tenants.
+    Tombstones,
+    /// A shard of route certificates.
+    Certificates(usize),
 }
 
 impl AssignmentItem {
+    /// Groups certificates into one item per shard.
+    pub fn certificates(all: impl IntoIterator<Item = RouteCertificate>) -> Vec<Self> {
+        let mut shards = BTreeMap::<usize, Vec<_>>::new();
+        for certificate in all {
+            shards.entry(RouteCertificate::shard(&certificate.host)).or_default().push(certificate);
+        }
+        shards.into_iter().map(|(shard, list)| Self::Certificates(shard, list.into())).collect()
+    }
+
+    /// Whether the item is encrypted for each node, so that nodes cannot share its encoding.
+    pub fn is_secret(&self) -> bool {
+        matches!(self, Self::Secret(..) | Self::Certificates(..))
+    }
+
     /// The item's key.
     pub fn key(&self) -> AssignmentKey {
         match self {
@@ -77,6 +116,12 @@ impl AssignmentItem {
             Self::Names(table) => AssignmentKey::Names(table.network),
             Self::Port(route) => AssignmentKey::Port(route.protocol, route.published),
             Self::Peer(peer) => AssignmentKey::Peer(peer.node),
+            Self::Node(_) => AssignmentKey::Node,
+            Self::Routes(routes) => AssignmentKey::Routes(routes.service),
+            Self::Backend(backend) => AssignmentKey::Backend(backend.service()),
+            Self::Stores(_) => AssignmentKey::Stores,
+            Self::Tombstones(_) => AssignmentKey::Tombstones,
+            Self::Certificates(shard, _) => AssignmentKey::Certificates(*shard),
         }
     }
 }

@@ -3,12 +3,13 @@
 mod dns;
 
 use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use zeroize::ZeroizeOnDrop;
 
 pub use self::dns::{AcmeDns, DnsProvider, ExternalAccount, TsigKey};
-use crate::{Error, Record, Result, Time};
+use crate::{Error, Record, Result, SecretBytes, Time};
 
 /// Where a certificate came from.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -66,6 +67,29 @@ pub struct RouteCertificate {
 }
 
 impl RouteCertificate {
+    /// Nodes receive the certificates in this many items. One item would be sent again for each
+    /// renewal, and an item per host would lock a memory page for each.
+    pub const SHARDS: usize = 64;
+
+    /// The shard that carries the certificate of `host`. Managers and workers must agree on it.
+    pub fn shard(host: &str) -> usize {
+        host.bytes().fold(0, |sum, byte| (sum * 37 + usize::from(byte)) % Self::SHARDS)
+    }
+
+    /// The JSON in which a shard is sent and cached.
+    pub fn encode_shard(certificates: &[Self]) -> SecretBytes {
+        // A buffer that grew would leave copies of the keys in freed memory.
+        let room = certificates.iter().map(|one| one.pem.0.len() * 9 / 8 + 1024);
+        let mut json = Vec::with_capacity(room.sum());
+        serde_json::to_writer(&mut json, certificates).expect("there are no maps");
+        SecretBytes::new(json)
+    }
+
+    /// The inverse of [`Self::encode_shard`]. It returns no error, because the parser's could quote a key.
+    pub fn decode_shard(json: &SecretBytes) -> Option<Arc<[Self]>> {
+        serde_json::from_slice::<Vec<_>>(json.expose()).ok().map(Arc::from)
+    }
+
     /// Only its host and source, which tell an offline node whether the host requires HTTPS.
     pub fn without_key(&self) -> Self {
         Self { host: self.host.clone(), source: self.source.clone(), ..Self::default() }

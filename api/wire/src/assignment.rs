@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use skep_api::{
     Assignment, AssignmentItem, AssignmentKey, Assignments, AssignmentsKind, Balance, CallingTask,
-    NameTable, NamedService, NamedTask, PeerNode, PeerPlace, PortRoute, RoutedTask, SecretBytes,
+    NameTable, NamedService, NamedTask, PeerNode, PeerPlace, PortRoute, RouteCertificate, RoutedTask, SecretBytes,
     Sleeps, Time,
 };
 
@@ -56,6 +56,15 @@ impl From<&AssignmentItem> for pb::AssignmentItem {
             AssignmentItem::Names(table) => Item::Names(table.into()),
             AssignmentItem::Port(route) => Item::Port(route.into()),
             AssignmentItem::Peer(peer) => Item::Peer(peer.into()),
+            AssignmentItem::Node(settings) => Item::Node(field::to_json(&**settings)),
+            AssignmentItem::Routes(routes) => Item::Routes(field::to_json(&**routes)),
+            AssignmentItem::Backend(backend) => Item::Backend(field::to_json(&**backend)),
+            AssignmentItem::Stores(table) => Item::Stores(field::to_json(&**table)),
+            AssignmentItem::Tombstones(all) => Item::Tombstones(field::to_json(&**all)),
+            AssignmentItem::Certificates(shard, list) => Item::Certificates(pb::CertificateShard {
+                shard: *shard as u32,
+                json: RouteCertificate::encode_shard(list).expose().to_vec(),
+            }),
         };
         Self { item: Some(item) }
     }
@@ -79,13 +88,23 @@ impl TryFrom<pb::AssignmentItem> for AssignmentItem {
             Item::Names(table) => Self::Names(table.try_into()?),
             Item::Port(route) => Self::Port(route.try_into()?),
             Item::Peer(peer) => Self::Peer(peer.try_into()?),
+            Item::Node(json) => Self::Node(Arc::new(field::json("AssignmentItem.node", &json)?)),
+            Item::Routes(json) => Self::Routes(Arc::new(field::json("AssignmentItem.routes", &json)?)),
+            Item::Backend(json) => Self::Backend(Arc::new(field::json("AssignmentItem.backend", &json)?)),
+            Item::Stores(json) => Self::Stores(Arc::new(field::json("AssignmentItem.stores", &json)?)),
+            Item::Tombstones(json) => Self::Tombstones(Arc::new(field::json("AssignmentItem.tombstones", &json)?)),
+            Item::Certificates(pb::CertificateShard { shard, json }) => {
+                let invalid = || WireError::malformed("CertificateShard.json", "invalid route certificates");
+                let list = RouteCertificate::decode_shard(&SecretBytes::new(json));
+                Self::Certificates(shard as usize, list.ok_or_else(invalid)?)
+            }
         })
     }
 }
 
 impl From<&AssignmentKey> for pb::AssignmentKey {
     fn from(key: &AssignmentKey) -> Self {
-        use pb::assignment_key::Key;
+        use pb::assignment_key::{Key, Single};
         let key = match key {
             AssignmentKey::Task(id) => Key::Task(id.to_string()),
             AssignmentKey::Secret(id) => Key::Secret(id.to_string()),
@@ -96,6 +115,12 @@ impl From<&AssignmentKey> for pb::AssignmentKey {
                 published: u32::from(*published),
             }),
             AssignmentKey::Peer(id) => Key::Peer(id.to_string()),
+            AssignmentKey::Node => Key::Node(Single {}),
+            AssignmentKey::Routes(id) => Key::Routes(id.to_string()),
+            AssignmentKey::Backend(id) => Key::Backend(id.to_string()),
+            AssignmentKey::Stores => Key::Stores(Single {}),
+            AssignmentKey::Tombstones => Key::Tombstones(Single {}),
+            AssignmentKey::Certificates(shard) => Key::Certificates(*shard as u32),
         };
         Self { key: Some(key) }
     }
@@ -117,6 +142,12 @@ impl TryFrom<pb::AssignmentKey> for AssignmentKey {
                 field::narrow("PortKey.published", published)?,
             ),
             Key::Peer(id) => Self::Peer(field::id("AssignmentKey.peer", &id)?),
+            Key::Node(_) => Self::Node,
+            Key::Routes(id) => Self::Routes(field::id("AssignmentKey.routes", &id)?),
+            Key::Backend(id) => Self::Backend(field::id("AssignmentKey.backend", &id)?),
+            Key::Stores(_) => Self::Stores,
+            Key::Tombstones(_) => Self::Tombstones,
+            Key::Certificates(shard) => Self::Certificates(shard as usize),
         })
     }
 }

@@ -3,6 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use skep_api::{Digest, Id};
 
 use crate::WireError;
@@ -40,6 +42,16 @@ where
 /// The messages of a slice.
 pub(crate) fn all<'a, D, P: From<&'a D>>(values: &'a [D]) -> Vec<P> {
     values.iter().map(P::from).collect()
+}
+
+/// A value that is sent as JSON.
+pub(crate) fn json<T: DeserializeOwned>(field: &'static str, json: &[u8]) -> Result<T, WireError> {
+    serde_json::from_slice(json).map_err(|error| WireError::malformed(field, error.to_string()))
+}
+
+/// The bytes for [`json`].
+pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("all map keys are strings")
 }
 
 /// An enum's number.

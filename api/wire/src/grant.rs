@@ -32,6 +32,7 @@ impl From<&Grant> for pb::Grant {
             stop_grace_ns: field::nanos(grant.stop_grace),
             offline_secrets_ns: grant.offline_secrets.map(field::nanos),
             log: Some((&grant.log).into()),
+            json: Some(field::to_json(grant)).filter(|json| json != b"{}").unwrap_or_default(),
         }
     }
 }
@@ -40,6 +41,10 @@ impl TryFrom<pb::Grant> for Grant {
     type Error = WireError;
 
     fn try_from(grant: pb::Grant) -> Result<Self, WireError> {
+        let others = match grant.json.is_empty() {
+            true => Self::default(),
+            false => field::json("Grant.json", &grant.json)?,
+        };
         Ok(Self {
             image: grant.image,
             args: grant.args,
@@ -57,6 +62,7 @@ impl TryFrom<pb::Grant> for Grant {
             stop_grace: Duration::from_nanos(grant.stop_grace_ns),
             offline_secrets: grant.offline_secrets_ns.map(Duration::from_nanos),
             log: field::optional(grant.log)?.unwrap_or_default(),
+            ..others
         })
     }
 }

@@ -47,6 +47,7 @@ fields_of! {
         task, service, name, desired, status, grant, ports, registry_auth: hidden_if_set, restart,
         kill_grace_ns, created_ns,
     }
+    CertificateShard { shard, json: hidden }
     CommandInput { start, data: hidden_if_set, is_received }
     // A command may print what it has read.
     CommandText { stderr, data: hidden }

@@ -51,9 +51,9 @@ impl SecretSealer {
     /// A secret is too long for the cipher: 256 GiB.
     pub fn seal(&mut self, message: &mut pb::AssignmentsMessage) -> Result<(), WireError> {
         message.secrets_key = std::mem::take(&mut self.public);
-        for content in secrets(message) {
+        for data in secrets(message) {
             let sealed = self.keys.next(|key, nonce| {
-                key.seal_in_place_append_tag(nonce, Aad::empty(), &mut content.data).ok()
+                key.seal_in_place_append_tag(nonce, Aad::empty(), data).ok()
             });
             sealed.ok_or_else(|| WireError::malformed("Content.data", "cannot be encrypted"))?;
         }
@@ -83,15 +83,15 @@ impl SecretOpener {
             self.keys = Some(Keys::agree(private, &message.secrets_key, field)?);
         }
         let Some(keys) = &mut self.keys else { return Ok(()) };
-        for content in secrets(message) {
+        for data in secrets(message) {
             let length = keys.next(|key, nonce| {
-                key.open_in_place(nonce, Aad::empty(), &mut content.data)
+                key.open_in_place(nonce, Aad::empty(), data)
                     .ok()
                     .map(|text| text.len())
             });
             let length = length
                 .ok_or_else(|| WireError::malformed("Content.data", "cannot be decrypted"))?;
-            content.data.truncate(length);
+            data.truncate(length);
         }
         Ok(())
     }
@@ -103,9 +103,11 @@ fn offer() -> Option<(EphemeralPrivateKey, Vec<u8>)> {
     Some((private, public))
 }
 
-fn secrets(message: &mut pb::AssignmentsMessage) -> impl Iterator<Item = &mut pb::Content> {
+/// The bytes of each item that [is secret](skep_api::AssignmentItem::is_secret).
+fn secrets(message: &mut pb::AssignmentsMessage) -> impl Iterator<Item = &mut Vec<u8>> {
     message.set.iter_mut().filter_map(|item| match &mut item.item {
-        Some(pb::assignment_item::Item::Secret(content)) => Some(content),
+        Some(pb::assignment_item::Item::Secret(content)) => Some(&mut content.data),
+        Some(pb::assignment_item::Item::Certificates(shard)) => Some(&mut shard.json),
         _ => None,
     })
 }

@@ -24,7 +24,7 @@ fn the_long_form_sets_every_field_and_survives_the_trip_to_a_node() {
 }
 
 #[test]
-fn a_released_node_reads_closed_routes_in_place_of_those_with_options() {
+fn the_json_of_routes_with_options_is_stable() {
     let text = r#"[{"host": "b", "compress": true}, {"host": "a/x", "port": 81, "sticky": true,
         "redirect_from": ["WWW.a"], "protocol": "h2c", "basic_auth": "users", "allow_from": "::1",
         "headers": {"Server": null, "Strict-Transport-Security": "max-age=1"},
@@ -33,10 +33,9 @@ fn a_released_node_reads_closed_routes_in_place_of_those_with_options() {
         ServiceRoutes::new(crate::Id::from_u128(0), RouteSpec::parse_list(text).unwrap());
     item.password_files.insert("users".to_owned(), crate::Id::from_u128(0));
     item.tenant = Some("t".to_owned());
-    let crate::AssignmentItem::Config(_, json) = item.to_item() else { panic!("not a config") };
+    let json = serde_json::to_string(&item).unwrap();
     let expected = concat!(
-        r#"{"service":"ID","routes":[{"host":"b"},{"host":"a","path":"/x","port":81,"weight":0},"#,
-        r#"{"host":"www.a","path":"/x","weight":0}],"with_options":[{"host":"b","compress":true},"#,
+        r#"{"service":"ID","routes":[{"host":"b","compress":true},"#,
         r#"{"host":"a","path":"/x","port":81,"sticky":true,"h2c":true,"#,
         r#""basic_auth":{"secret":"users","realm":"Restricted"},"allow_from":"::1/128","#,
         r#""headers":{"server":"","strict-transport-security":"max-age=1"},"#,
@@ -45,10 +44,8 @@ fn a_released_node_reads_closed_routes_in_place_of_those_with_options() {
         r#""headers":{"strict-transport-security":"max-age=1"}}],"#,
         r#""password_files":{"users":"ID"},"tenant":"t"}"#
     );
-    assert_eq!(String::from_utf8_lossy(&json), expected.replace("ID", &item.service.to_string()));
-    let kind = crate::AssignmentsKind::Complete;
-    let message = crate::Assignments { kind, set: vec![item.to_item()], remove: Vec::new() };
-    assert_eq!(crate::ItemDecoder::default().read(message).set, [crate::Item::Routes(item.into())]);
+    assert_eq!(json, expected.replace("ID", &item.service.to_string()));
+    assert_eq!(serde_json::from_str::<ServiceRoutes>(&json).unwrap(), item);
 }
 
 #[test]

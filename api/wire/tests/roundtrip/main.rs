@@ -1,6 +1,5 @@
 //! Messages survive a round trip, and no input makes the reader panic.
 
-mod codec;
 mod mesh_ping;
 mod packed;
 mod redact;

@@ -32,6 +32,7 @@ fn no_debug_print_shows_a_secret() {
         format!("{:?}", component()),
         format!("{assignment:?}"),
         format!("{content:?}"),
+        format!("{:?}", pb::CertificateShard { shard: 0, json: SECRET.into() }),
         format!("{:?}", pb::PullImageRequest { image: String::new(), registry_auth: auth.clone() }),
         format!("{:?}", pb::PushImageRequest { image: String::new(), registry_auth: auth }),
     ] {

@@ -1,5 +1,6 @@
 //! Secrets on their way to a worker.
 
+use skep_api::{AssignmentItem, KeyText, RouteCertificate};
 use skep_wire::pb::assignment_item::Item;
 use skep_wire::{SecretOpener, SecretSealer, pb};
 
@@ -30,6 +31,29 @@ fn secrets_travel_encrypted_and_arrive() {
         opener.open(&mut travels).expect("opens");
         assert_eq!(travels.set, sent.set);
     }
+}
+
+#[test]
+fn certificates_travel_encrypted_and_arrive() {
+    let (mut opener, key) = SecretOpener::new();
+    let mut sealer = SecretSealer::new(&key).expect("a key").expect("sealed");
+    let certificate = RouteCertificate { pem: KeyText("PRIVATE KEY".into()), ..Default::default() };
+    let item = AssignmentItem::certificates([certificate]).remove(0);
+    assert!(item.is_secret());
+    let mut travels = pb::AssignmentsMessage { set: vec![(&item).into()], ..Default::default() };
+    sealer.seal(&mut travels).expect("seals");
+    let bytes = prost::Message::encode_to_vec(&travels);
+    assert!(!String::from_utf8_lossy(&bytes).contains("PRIVATE KEY"));
+    opener.open(&mut travels).expect("opens");
+    assert_eq!(AssignmentItem::try_from(travels.set.remove(0)), Ok(item));
+}
+
+#[test]
+fn the_error_for_damaged_certificates_quotes_no_key() {
+    let shard = pb::CertificateShard { shard: 0, json: br#"["PRIVATE KEY"]"#.to_vec() };
+    let item = pb::AssignmentItem { item: Some(Item::Certificates(shard)) };
+    let error = AssignmentItem::try_from(item).expect_err("damaged").to_string();
+    assert_eq!(error, "CertificateShard.json: invalid route certificates");
 }
 
 #[test]

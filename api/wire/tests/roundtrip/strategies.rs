@@ -20,7 +20,6 @@ mod swarm;
 pub(crate) use self::access::{access, deed};
 use self::grant::grant;
 pub(crate) use self::image::{image, loaded_image};
-pub(crate) use self::item::typed_items;
 pub(crate) use self::swarm::{authority, cluster, node};
 
 fn text() -> impl Strategy<Value = String> {
@@ -392,6 +391,7 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
             let place = at.map_or(PeerPlace::Removed, |at| PeerPlace::At(at.into()));
             AssignmentItem::Peer(PeerNode { node, place })
         }),
+        item::with_json(),
     ]
 }
 

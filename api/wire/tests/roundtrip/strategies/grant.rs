@@ -14,6 +14,7 @@ prop_compose! {
         (open_stdin, instance_reuse, health) in (any::<bool>(), option::of(any::<bool>()), option::of(health_grant())),
         (stop_grace, offline_secrets) in (duration(), option::of(duration())),
         (stack, egress, log) in (text(), vec(destination(), 0..3), log_grant()),
+        others in json_fields(),
     ) -> Grant {
         let (cpus, reserved_cpus) = (NanoCpus(cpus), NanoCpus(reserved));
         let memory = Bytes(memory);
@@ -35,7 +36,36 @@ prop_compose! {
             stop_grace,
             offline_secrets,
             log,
+            ..others
         }
+    }
+}
+
+prop_compose! {
+    fn json_fields()(
+        (reserved_memory_bytes, autoscale_nano_cpus) in any::<(u64, Option<u64>)>(),
+        volume_labels in btree_map(text(), labels(), 0..3),
+        hosts in vec((text(), any::<IpAddr>()), 0..3),
+        (strict_imports, deny_wasi_0_3) in any::<(bool, bool)>(),
+        (tenant, stack, body) in (option::of(text()), option::of(text()), text()),
+        stores in texts(),
+    ) -> Grant {
+        let tenant = tenant.map(|name| Tenant::new(name.clone(), &name));
+        let mut grant = Grant {
+            reserved_memory_bytes,
+            autoscale_nano_cpus,
+            volume_labels,
+            hosts,
+            strict_imports,
+            deny_wasi_0_3,
+            stores: stores.into_iter().map(|label| (label, StoreSpec::default())).collect(),
+            ..Grant::default()
+        };
+        grant.health_request.body = body;
+        grant.storage.stack = stack;
+        grant.storage.tenant = tenant.as_ref().map(Tenant::storage);
+        grant.tenant = tenant.map(|tenant| Box::new(tenant.grant()));
+        grant
     }
 }
 
