@@ -1,9 +1,10 @@
 //! The assignment cache: the files that a node starts tasks from while no manager is reachable.
 //!
 //! ```text
-//! assignments       tasks, names and ports, and when they were written
+//! assignments       all items without a file of their own, and when they were written
 //! config-ID         a config
-//! secret-ID         an offline secret, or a shard of route certificates
+//! secret-ID         an offline secret
+//! certificates-N    a shard of route certificates
 //! reserve           blocks that are released for a write on a full disk
 //! ```
 //!
@@ -11,6 +12,10 @@
 //! variables and configs as confidential as that key. Each file is written atomically, except by
 //! [`AssignmentCache::exclude`]. Secrets and configs, which are immutable, are written before the file that refers
 //! to them. An unreadable file counts as missing.
+
+#[cfg(test)]
+mod format_tests;
+mod migrate;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -37,6 +42,8 @@ const FILE_BYTES_MAX: usize = 256 << 20;
 /// The total size of cached secrets and configs. Tasks that need the rest wait for managers. A task has
 /// at most a megabyte of each, and usually a few kilobytes.
 const CONTENTS_BYTES_MAX: usize = 256 << 20;
+/// What this release writes where earlier ones expect their items. They refuse an empty item.
+const NO_EARLIER_ITEMS: [pb::AssignmentItem; 1] = [pb::AssignmentItem { item: None }];
 const NONCE_LEN: usize = 24;
 const TAG_LEN: usize = 16;
 
@@ -78,15 +85,17 @@ impl AssignmentCache {
 
     /// Returns the cached assignments, if they exist and are readable. Blocks.
     pub(crate) fn read(&mut self) -> Option<Kept> {
-        let read = || -> io::Result<Option<Kept>> {
+        let read = || -> io::Result<Option<(Kept, bool)>> {
             let Some(plaintext) = self.open(ASSIGNMENTS)? else { return Ok(None) };
-            let pb::Kept { heard_at, stored_at, items } = pb::Kept::decode(plaintext.as_slice())?;
+            let pb::Kept { heard_at, stored_at, earlier_items, items } = pb::Kept::decode(plaintext.as_slice())?;
+            let is_earlier = earlier_items != NO_EARLIER_ITEMS;
+            let items = if is_earlier { earlier_items } else { items };
             let items = items.into_iter().map(AssignmentItem::try_from);
             let items = items.collect::<Result<_, _>>().map_err(io::Error::other)?;
             let [heard_at, stored_at] = [heard_at, stored_at].map(Time::from_nanos);
-            Ok(Some(Kept { heard_at, stored_at, items }))
+            Ok(Some((Kept { heard_at, stored_at, items }, is_earlier)))
         };
-        let mut saved = read().unwrap_or_else(|error| {
+        let (mut saved, is_earlier) = read().unwrap_or_else(|error| {
             tracing::warn!(%error, dir = %self.dir.display(), "cannot read the cached assignments");
             None
         })?;
@@ -100,6 +109,9 @@ impl AssignmentCache {
                     tracing::warn!(%error, file = ?name, "a secret or config can't be read")
                 }
             }
+        }
+        if is_earlier {
+            saved.items = migrate::items(saved.items);
         }
         Some(saved)
     }
@@ -142,11 +154,13 @@ impl AssignmentCache {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         let there = self.names()?;
         let (mut named, mut room, mut items) = (BTreeSet::new(), CONTENTS_BYTES_MAX, Vec::new());
-        // Extensions change, so they are stored with the assignments and not in files of their own.
-        let extensions = AssignmentItem::extension_keys(&saved.items);
         for item in &saved.items {
-            let content = named_content(item).filter(|_| !extensions.contains(&item.key()));
-            let Some((name, content)) = content else {
+            let shard = match item {
+                AssignmentItem::Certificates(_, list) => Some(RouteCertificate::encode_shard(list)),
+                _ => None,
+            };
+            let shard = shard.as_ref();
+            let Some((name, content)) = named_content(item, shard) else {
                 items.push(item.into());
                 continue;
             };
@@ -156,7 +170,6 @@ impl AssignmentCache {
             };
             room = left;
             let file = OsString::from(&name);
-            let shard = certificate_shard(item);
             let is_current = self.sound.contains(&file) && self.shards.get(&file) == shard;
             if !there.contains(&file) || !is_current {
                 self.seal(&name, content)?;
@@ -166,7 +179,8 @@ impl AssignmentCache {
             named.insert(file);
         }
         let [heard_at, stored_at] = [saved.heard_at, saved.stored_at].map(Time::as_nanos);
-        let plaintext = pb::Kept { heard_at, stored_at, items }.encode_to_vec();
+        let earlier_items = NO_EARLIER_ITEMS.into();
+        let plaintext = pb::Kept { heard_at, stored_at, earlier_items, items }.encode_to_vec();
         if plaintext.len() > FILE_BYTES_MAX {
             // Otherwise the node would start from the outdated file.
             skep_durable::remove_if_exists(&self.dir.join(ASSIGNMENTS))?;
@@ -203,9 +217,9 @@ impl AssignmentCache {
     fn remove_in_place(&self, is_removed: impl Fn(&AssignmentItem) -> bool) -> io::Result<()> {
         let plaintext = self.open(ASSIGNMENTS)?.ok_or(io::ErrorKind::NotFound)?;
         let mut saved = pb::Kept::decode(plaintext.as_slice())?;
-        saved
-            .items
-            .retain(|item| !AssignmentItem::try_from(item.clone()).is_ok_and(|it| is_removed(&it)));
+        for items in [&mut saved.earlier_items, &mut saved.items] {
+            items.retain(|item| !AssignmentItem::try_from(item.clone()).is_ok_and(|it| is_removed(&it)));
+        }
         let record = self.encrypt(ASSIGNMENTS, &saved.encode_to_vec())?;
         let mut file = File::options().write(true).open(self.dir.join(ASSIGNMENTS))?;
         file.write_all(&record)?;
@@ -213,7 +227,7 @@ impl AssignmentCache {
         file.sync_all()
     }
 
-    /// The names of the secret and config files, including leftovers from a crash.
+    /// The names of the files of single items, including leftovers from a crash.
     fn names(&self) -> io::Result<BTreeSet<OsString>> {
         let names = fs::read_dir(&self.dir)?.map(|entry| entry.map(|entry| entry.file_name()));
         names
@@ -234,6 +248,11 @@ impl AssignmentCache {
             "config" => {
                 let bytes = Arc::new(std::mem::take(&mut *plaintext));
                 Some(AssignmentItem::Config(id.parse().map_err(io::Error::other)?, bytes))
+            }
+            "certificates" => {
+                let json = SecretBytes::new(std::mem::take(&mut *plaintext));
+                let list = RouteCertificate::decode_shard(&json).ok_or(io::ErrorKind::InvalidData)?;
+                Some(AssignmentItem::Certificates(id.parse().map_err(io::Error::other)?, list))
             }
             _ => None,
         })
@@ -283,25 +302,22 @@ impl AssignmentCache {
     }
 }
 
-/// The file name and content of a secret or config.
-fn named_content(item: &AssignmentItem) -> Option<(String, &[u8])> {
+/// The name and content of an item's own file, if it has one. `json` is that of certificates.
+fn named_content<'a>(
+    item: &'a AssignmentItem,
+    json: Option<&'a SecretBytes>,
+) -> Option<(String, &'a [u8])> {
     match item {
         AssignmentItem::Secret(id, data) => Some((format!("secret-{id}"), data.expose())),
         AssignmentItem::Config(id, data) => Some((format!("config-{id}"), data.as_slice())),
+        AssignmentItem::Certificates(shard, _) => Some((format!("certificates-{shard}"), json?.expose())),
         _ => None,
     }
 }
 
-/// The content of an item that holds route certificates.
-fn certificate_shard(item: &AssignmentItem) -> Option<&SecretBytes> {
-    let AssignmentItem::Secret(id, content) = item else { return None };
-    let mut ids = (0..RouteCertificate::SHARDS).map(RouteCertificate::shard_id);
-    ids.any(|shard| shard == *id).then_some(content)
-}
-
 #[cfg(test)]
 mod tests {
-    use skep_api::{Item, NameTable, Tombstone, Tombstones};
+    use skep_api::{NameTable, Tombstone, Tombstones};
 
     use super::*;
 
@@ -362,7 +378,7 @@ mod tests {
         let mut cache = AssignmentCache::new(root.path().to_owned(), key(1));
         for count in [1, 2] {
             let tombstones = Arc::new(Tombstones(vec![Tombstone::default(); count]));
-            let cached = saved(vec![Item::Tombstones(tombstones).encode()]);
+            let cached = saved(vec![AssignmentItem::Tombstones(tombstones)]);
             cache.write(&cached).expect("written");
             assert_eq!(cache.read(), Some(cached));
         }
@@ -376,7 +392,7 @@ mod tests {
             cache.read();
             for not_after in [serial, serial + 1] {
                 let certificate = RouteCertificate { not_after, ..Default::default() };
-                let cached = saved(vec![Item::certificates([certificate]).remove(0).encode()]);
+                let cached = saved(AssignmentItem::certificates([certificate]));
                 cache.write(&cached).expect("written");
                 assert_eq!(cache.read(), Some(cached));
             }
