@@ -33,7 +33,6 @@ mod fields;
 mod frozen_labels;
 mod node_dates;
 mod provisioner;
-mod released;
 mod store_home;
 mod texts;
 
