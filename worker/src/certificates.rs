@@ -158,7 +158,7 @@ fn parse(pem: &[u8]) -> Result<Arc<CertifiedKey>, Box<dyn std::error::Error>> {
 
 #[cfg(test)]
 mod tests {
-    use skep_api::{Assignments, AssignmentsKind, Item};
+    use skep_api::{AssignmentItem, Assignments, AssignmentsKind};
 
     use super::*;
 
@@ -170,7 +170,7 @@ mod tests {
             (certificate.host, certificate.source) = (host.to_owned(), source);
             certificate.pem.0 = made.cert.pem() + &made.signing_key.serialize_pem();
             certificate.challenge = Some("token.thumbprint".to_owned());
-            Item::certificates([certificate]).remove(0).encode()
+            AssignmentItem::certificates([certificate]).remove(0)
         };
         let (certificates, mut wanted) = (Certificates::default(), WantedSet::default());
         let mut assign = |set| {

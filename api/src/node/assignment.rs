@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use crate::{
     Config, Grant, Id, Network, Node, NodeSettings, PortConfig, Protocol, RestartPolicy,
-    RouteBackend, RouteCertificate, Secret, SecretBytes, Service, ServiceRoutes, StoreTable, Task, TaskState, TaskStatus, Time, Tombstones, WorkloadKind,
+    RouteBackend, RouteCertificate, Secret, SecretBytes, Service, ServiceRoutes, StoreTable, Task,
+    TaskState, TaskStatus, Time, Tombstones, WorkloadKind,
 };
 
 /// One message of the assignments stream.

@@ -11,8 +11,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Bytes, Config, Destination, HealthGrant, HealthRequest, Id, LogGrant, NanoCpus, Network, Secret,
-    StoreSpec, Subnet,
+    Bytes, Config, Destination, HealthGrant, HealthRequest, Id, LogGrant, NanoCpus, Network,
+    Secret, StoreSpec, Subnet,
 };
 
 /// The default size of `/tmp`.

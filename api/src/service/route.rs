@@ -158,28 +158,19 @@ impl RouteSpec {
         self.options().next().is_some()
     }
 
-    /// Whether a node that ignored the options would serve the route wrongly.
-    pub fn needs_options(&self) -> bool {
-        self.options().any(|key| key != "compress")
-    }
-
     /// Whether the route is only for some clients.
     pub fn is_protected(&self) -> bool {
         self.basic_auth.is_some() || self.allow_from.is_some()
     }
 
-    /// A route with this host and path that nodes of every release answer with 503.
+    /// A route with this host and path that nodes answer with 503.
     pub fn closed(&self) -> Self {
-        Self { weight: Some(0), ..self.without_options() }
-    }
-
-    pub(crate) fn without_options(&self) -> Self {
         Self {
             host: self.host.clone(),
             path: self.path.clone(),
             port: self.port,
             strip_prefix: self.strip_prefix,
-            weight: self.weight,
+            weight: Some(0),
             max_body_bytes: self.max_body_bytes,
             rate_limit: self.rate_limit,
             tls: self.tls.clone(),

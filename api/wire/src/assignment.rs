@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use skep_api::{
     Assignment, AssignmentItem, AssignmentKey, Assignments, AssignmentsKind, Balance, CallingTask,
-    NameTable, NamedService, NamedTask, PeerNode, PeerPlace, PortRoute, RouteCertificate, RoutedTask, SecretBytes,
-    Sleeps, Time,
+    NameTable, NamedService, NamedTask, PeerNode, PeerPlace, PortRoute, RouteCertificate,
+    RoutedTask, SecretBytes, Sleeps, Time,
 };
 
 use crate::field::{self, same_words};
@@ -89,12 +89,21 @@ impl TryFrom<pb::AssignmentItem> for AssignmentItem {
             Item::Port(route) => Self::Port(route.try_into()?),
             Item::Peer(peer) => Self::Peer(peer.try_into()?),
             Item::Node(json) => Self::Node(Arc::new(field::json("AssignmentItem.node", &json)?)),
-            Item::Routes(json) => Self::Routes(Arc::new(field::json("AssignmentItem.routes", &json)?)),
-            Item::Backend(json) => Self::Backend(Arc::new(field::json("AssignmentItem.backend", &json)?)),
-            Item::Stores(json) => Self::Stores(Arc::new(field::json("AssignmentItem.stores", &json)?)),
-            Item::Tombstones(json) => Self::Tombstones(Arc::new(field::json("AssignmentItem.tombstones", &json)?)),
+            Item::Routes(json) => {
+                Self::Routes(Arc::new(field::json("AssignmentItem.routes", &json)?))
+            }
+            Item::Backend(json) => {
+                Self::Backend(Arc::new(field::json("AssignmentItem.backend", &json)?))
+            }
+            Item::Stores(json) => {
+                Self::Stores(Arc::new(field::json("AssignmentItem.stores", &json)?))
+            }
+            Item::Tombstones(json) => {
+                Self::Tombstones(Arc::new(field::json("AssignmentItem.tombstones", &json)?))
+            }
             Item::Certificates(pb::CertificateShard { shard, json }) => {
-                let invalid = || WireError::malformed("CertificateShard.json", "invalid route certificates");
+                let invalid =
+                    || WireError::malformed("CertificateShard.json", "invalid route certificates");
                 let list = RouteCertificate::decode_shard(&SecretBytes::new(json));
                 Self::Certificates(shard as usize, list.ok_or_else(invalid)?)
             }

@@ -51,9 +51,9 @@ impl SecretSealer {
     pub fn seal(&mut self, message: &mut pb::AssignmentsMessage) -> Result<(), WireError> {
         message.secrets_key = std::mem::take(&mut self.public);
         for data in secrets(message) {
-            let sealed = self.keys.next(|key, nonce| {
-                key.seal_in_place_append_tag(nonce, Aad::empty(), data).ok()
-            });
+            let sealed = self
+                .keys
+                .next(|key, nonce| key.seal_in_place_append_tag(nonce, Aad::empty(), data).ok());
             sealed.ok_or_else(|| WireError::malformed("Content.data", "cannot be encrypted"))?;
         }
         Ok(())
@@ -84,9 +84,7 @@ impl SecretOpener {
         let Some(keys) = &mut self.keys else { return Ok(()) };
         for data in secrets(message) {
             let length = keys.next(|key, nonce| {
-                key.open_in_place(nonce, Aad::empty(), data)
-                    .ok()
-                    .map(|text| text.len())
+                key.open_in_place(nonce, Aad::empty(), data).ok().map(|text| text.len())
             });
             let length = length
                 .ok_or_else(|| WireError::malformed("Content.data", "cannot be decrypted"))?;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use prost::Message;
-use skep_api::AssignmentItem;
 use skep_manager_core::{AssignedItem, AssignmentSet};
 use skep_wire::{SecretSealer, SharedItem, pb, to_status};
 use tokio::sync::watch;
@@ -96,7 +95,6 @@ impl Sender {
 
 /// The encoding that all streams use for an item. Secrets are encrypted for each stream instead.
 fn shared(assigned: &AssignedItem<Encoding>) -> Option<&SharedItem> {
-    let is_secret = matches!(assigned.item, AssignmentItem::Secret(..));
-    let cache = assigned.cache.as_ref().filter(|_| !is_secret)?;
+    let cache = assigned.cache.as_ref().filter(|_| !assigned.item.is_secret())?;
     Some(cache.get_or_init(|| SharedItem::new(&assigned.item)))
 }

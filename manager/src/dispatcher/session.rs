@@ -17,7 +17,7 @@ use super::{Inner, SessionHandle, absent, ended};
 
 /// The values whose change a node must act on. Its status and description are not among them.
 #[derive(Debug, Clone, PartialEq)]
-struct NodeSettings {
+struct SessionContent {
     spec: NodeSpec,
     role: NodeRole,
     managers: Vec<String>,
@@ -32,7 +32,7 @@ struct SessionStream {
     inner: Arc<Inner>,
     talk: SessionHandle,
     moved: watch::Receiver<()>,
-    sent: Option<NodeSettings>,
+    sent: Option<SessionContent>,
 }
 
 impl Drop for SessionStream {
@@ -92,10 +92,10 @@ impl SessionStream {
     }
 }
 
-fn settings(view: &View, talk: &SessionHandle, now: Time) -> Option<NodeSettings> {
+fn settings(view: &View, talk: &SessionHandle, now: Time) -> Option<SessionContent> {
     let node = view.node(talk.node)?;
     let roots = view.authority().map(Authority::roots).unwrap_or_default();
-    Some(NodeSettings {
+    Some(SessionContent {
         spec: node.spec.clone(),
         role: node.role,
         managers: super::reachability::manager_addresses(view),
@@ -106,7 +106,7 @@ fn settings(view: &View, talk: &SessionHandle, now: Time) -> Option<NodeSettings
     })
 }
 
-fn message(view: &View, talk: &SessionHandle, settings: &NodeSettings) -> pb::SessionMessage {
+fn message(view: &View, talk: &SessionHandle, settings: &SessionContent) -> pb::SessionMessage {
     let session_id: Id<Session> = talk.id;
     pb::SessionMessage {
         session_id: session_id.to_string(),

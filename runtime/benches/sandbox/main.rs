@@ -70,7 +70,10 @@ async fn start() {
     for _ in 0..STARTS {
         let output = Arc::<stage::FirstLine>::default();
         let begin = Instant::now();
-        let sandbox = bench.runtime.start(&spin, stage::plan("spin", output.clone())).unwrap();
+        let sandbox = bench
+            .runtime
+            .start(&spin, stage::plan("spin", output.clone()), Default::default())
+            .unwrap();
         output.wait().await;
         times.push(begin.elapsed());
         drop(sandbox);

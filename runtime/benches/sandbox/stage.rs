@@ -37,14 +37,16 @@ impl Bench {
     pub(crate) async fn start(&self, guest: &str, limits: Limits) -> Sandbox {
         let mut plan = plan(guest, Arc::<FirstLine>::default());
         plan.grant.limits = limits;
-        self.runtime.start(&self.component(guest).await, plan).unwrap()
+        self.runtime.start(&self.component(guest).await, plan, Default::default()).unwrap()
     }
 
     /// An idle task: a server after its first line, or a handler after its trial run.
     pub(crate) async fn listening(&self, guest: &str) -> Sandbox {
         let output = Arc::<FirstLine>::default();
-        let sandbox =
-            self.runtime.start(&self.component(guest).await, plan(guest, output.clone())).unwrap();
+        let sandbox = self
+            .runtime
+            .start(&self.component(guest).await, plan(guest, output.clone()), Default::default())
+            .unwrap();
         match sandbox.kind() {
             skep_api::WorkloadKind::Command => output.wait().await,
             skep_api::WorkloadKind::Http => {
@@ -64,7 +66,11 @@ impl Bench {
     pub(crate) async fn reusing_service(&self) -> Arc<Sandbox> {
         let mut plan = plan("hello-http", Arc::<FirstLine>::default());
         plan.grant.instance_reuse = Some(true);
-        Arc::new(self.runtime.start(&self.component("hello-http").await, plan).unwrap())
+        Arc::new(
+            self.runtime
+                .start(&self.component("hello-http").await, plan, Default::default())
+                .unwrap(),
+        )
     }
 }
 

@@ -91,8 +91,8 @@ pub(super) struct TaskSpec {
     /// Set if it has a console: which of its streams are terminals.
     pub(super) terminals: Option<[bool; 3]>,
     pub(super) instance_reuse: Option<bool>,
-    /// The grant's extension, as JSON.
-    pub(super) extension: String,
+    /// The fields of the grant that serde does not skip.
+    pub(super) grant_json: String,
     /// Set for an interpreter: whether it serves requests.
     pub(super) interpreter_serves: Option<bool>,
     pub(super) app: Option<App>,

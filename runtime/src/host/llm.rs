@@ -240,13 +240,13 @@ impl Caller {
 
     fn endpoint(&self) -> Result<&LlmEndpoint, Error> {
         let message = "the service has no language model endpoint; set its option `llm`";
-        self.task.extension.grant.llm.as_deref().ok_or_else(|| Error::Runtime(message.to_owned()))
+        self.task.grant.llm.as_deref().ok_or_else(|| Error::Runtime(message.to_owned()))
     }
 
     /// The upstream that serves the endpoint, if any.
     fn upstream(&self) -> Option<&skep_api::Upstream> {
         let host = self.endpoint().ok()?.url.strip_prefix("http://")?.split('/').next()?;
-        self.task.extension.grant.upstreams.iter().map(|it| &it.upstream).find(|it| it.name == host)
+        self.task.grant.upstreams.iter().map(|it| &it.upstream).find(|it| it.name == host)
     }
 
     /// The endpoint's name for a model, if the component may use it.

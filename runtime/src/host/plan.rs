@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use http::{HeaderMap, Method, StatusCode};
-use skep_api::{Bytes, Grant, GrantExtension, SecretBytes, WorkloadKind};
+use skep_api::{Bytes, Grant, SecretBytes, WorkloadKind};
 
 use crate::{Network, Space, Stores};
 
 /// Everything that one task runs with. It can reach nothing else.
 pub struct Plan {
-    /// Its arguments, environment, working directory and limits. The runtime ignores the grant's
+    /// Its arguments, environment, limits and options. The runtime ignores the grant's
     /// files, directories and networks; the caller turns those into the fields below.
     pub grant: Grant,
     /// Read-only files.
@@ -28,8 +28,6 @@ pub struct Plan {
 /// What a task may have besides its [`Plan`].
 #[derive(Clone, Default)]
 pub struct PlanExtension {
-    /// The extension of the task's grant.
-    pub grant: GrantExtension,
     /// The files of the task's image, if it has any.
     pub image_files: Option<crate::ImageFiles>,
     /// Kept alive for as long as the task runs, so that the image's mounted directory stays on disk.

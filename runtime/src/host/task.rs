@@ -1,12 +1,13 @@
 //! The state that the instances of one task share.
 
+use std::mem::take;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 use skep_api::variables::SKEP_ENTRY_SCRIPT;
-use skep_api::{Limits, WorkloadKind};
+use skep_api::{Grant, Limits, WorkloadKind};
 use skep_executor::Account;
 use tokio_util::sync::CancellationToken;
 
@@ -57,6 +58,8 @@ pub(crate) struct Task {
     pub(crate) loaded: CancellationToken,
     pub(crate) open_stdin: bool,
     pub(crate) instance_reuse: Option<bool>,
+    /// Its grant, whose arguments, variables and directory have moved to the fields above.
+    pub(crate) grant: Grant,
     pub(crate) extension: PlanExtension,
     /// The secrets and configs, which are also variables.
     pub(crate) files: Arc<[PlanFile]>,
@@ -91,9 +94,9 @@ impl Task {
         if let Some(console) = &extension.console {
             name_terminal(&**console, &mut grant.env);
         }
-        let cwd = if grant.cwd.is_empty() { "/".to_owned() } else { grant.cwd };
+        let cwd = if grant.cwd.is_empty() { "/".to_owned() } else { take(&mut grant.cwd) };
         let mut tree = Tree::new(plan.files.clone(), plan.dirs, &cwd)?;
-        tree.add_ports(&extension.grant.devices, &plan.network)?;
+        tree.add_ports(&grant.devices, &plan.network)?;
         tree.set_layer(extension.layer.clone());
         if extension.interpreter.is_some() {
             tree.overlay_mount("deps");
@@ -102,14 +105,17 @@ impl Task {
         tree.charge_to(&memory);
         let sockets = SocketQuota::new(grant.limits.sockets, memory.clone());
         let mut task = Self {
-            args: grant.args,
-            env: grant.env.into_iter().filter(|(name, _)| name != SKEP_ENTRY_SCRIPT).collect(),
+            args: take(&mut grant.args),
+            env: take(&mut grant.env)
+                .into_iter()
+                .filter(|(name, _)| name != SKEP_ENTRY_SCRIPT)
+                .collect(),
             tree: Arc::new(tree),
             cwd,
             memory,
             sockets,
             pool: Pool::new(grant.limits.sockets),
-            destinations: Arc::new(Destinations::new(&extension.grant.connections, &plan.files)),
+            destinations: Arc::new(Destinations::new(&grant.connections, &plan.files)),
             limits: grant.limits,
             account,
             network: plan.network,
@@ -129,6 +135,7 @@ impl Task {
             streams: extension.console.as_ref().map(Streams::of).unwrap_or_default(),
             family: Arc::default(),
             member: None,
+            grant,
             extension,
             files: plan.files.into(),
             app_handler: Arc::default(),
@@ -183,7 +190,7 @@ impl Task {
     ) -> Self {
         let member = Some(Arc::new(member));
         let mut child = Self { member, memory, stops, streams, open_stdin: false, ..self.clone() };
-        child.extension.grant.invoke = None;
+        child.grant.invoke = None;
         child
     }
 

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use skep_api::{App, Error, WorkloadKind};
+use skep_api::{App, Error, Grant, WorkloadKind};
 
 use super::new_task;
 use crate::host::scope::Scope;
@@ -38,7 +38,7 @@ impl Runtime {
         plan: Plan,
         extension: PlanExtension,
     ) -> Result<Sandbox, Error> {
-        check(app, &parts, &extension)?;
+        check(app, &parts, &plan.grant)?;
         let scopes = Scope::resolve_all(app, &plan, &extension)?;
         let engines = self.engines();
         let shared = Arc::new(new_task(engines, plan, extension)?);
@@ -65,11 +65,11 @@ impl Runtime {
 }
 
 /// Refuses parts that the swarm's settings forbid, or that their triggers cannot invoke.
-fn check(app: &App, parts: &[AppPart], extension: &PlanExtension) -> Result<(), Error> {
+fn check(app: &App, parts: &[AppPart], grant: &Grant) -> Result<(), Error> {
     if parts.len() != app.components.len() {
         return Err(Error::invalid("each app component needs one part"));
     }
-    parts.iter().try_for_each(|part| part.component.check_policy(&extension.grant))?;
+    parts.iter().try_for_each(|part| part.component.check_policy(grant))?;
     for (trigger, invoked) in app.triggers() {
         let lacks_export = |index: &usize| {
             !parts[*index].component.has_trigger(app.components[*index].export_for(trigger))

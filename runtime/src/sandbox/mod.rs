@@ -326,7 +326,7 @@ fn new_task(engines: &Engines, plan: Plan, extension: PlanExtension) -> Result<T
     let limits = &plan.grant.limits;
     let account = executor.account(Share::new(limits.cpus, limits.reserved_cpus));
     let stops = StopSignals::default();
-    let reserved = Bytes(extension.grant.reserved_memory_bytes);
+    let reserved = Bytes(plan.grant.reserved_memory_bytes);
     let memory = engines.memory(limits.memory, reserved, {
         let stops = stops.clone();
         let account = account.clone();

@@ -277,12 +277,7 @@ impl Runtime {
 
     /// Starts a component with the resources of `plan`. It runs on this runtime's threads, which
     /// start with the first task.
-    pub fn start(&self, component: &Component, plan: Plan) -> Result<Sandbox, StartError> {
-        self.start_extended(component, plan, PlanExtension::default())
-    }
-
-    /// Like [`Self::start`], with the capabilities and limits of `extension` as well.
-    pub fn start_extended(
+    pub fn start(
         &self,
         component: &Component,
         plan: Plan,

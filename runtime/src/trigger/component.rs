@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use skep_api::{Digest, GrantExtension, TriggerKind, WorkloadKind};
+use skep_api::{Digest, Grant, TriggerKind, WorkloadKind};
 use wasmtime::component::{Component as Code, InstancePre};
 use wasmtime::{Engine, Module, Precompiled};
 
@@ -147,7 +147,7 @@ impl Component {
     }
 
     /// Refuses the component if the swarm's settings, as the grant carries them, forbid it.
-    pub fn check_policy(&self, grant: &GrantExtension) -> Result<(), skep_api::Error> {
+    pub fn check_policy(&self, grant: &Grant) -> Result<(), skep_api::Error> {
         let Prepared { imports, exports, missing, .. } = &*self.0;
         if grant.strict_imports && !missing.is_empty() {
             return Err(PrepareError::Imports(missing.clone()).into());

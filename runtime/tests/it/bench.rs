@@ -49,11 +49,15 @@ impl Bench {
     }
 
     pub(crate) async fn start(&self, guest: &str, plan: Plan) -> Sandbox {
-        self.runtime.start(&self.component(guest).await, plan).unwrap()
+        self.start_code(&self.component(guest).await, plan)
+    }
+
+    pub(crate) fn start_code(&self, component: &Component, plan: Plan) -> Sandbox {
+        self.runtime.start(component, plan, Default::default()).unwrap()
     }
 
     pub(crate) async fn start_with_large_memory(&self, guest: &str, plan: Plan) -> Sandbox {
-        self.runtime.start(&self.with_memory(guest, 17).await, plan).unwrap()
+        self.start_code(&self.with_memory(guest, 17).await, plan)
     }
 
     /// A guest whose memory begins with that many pages. Rust's default stack makes it 17.

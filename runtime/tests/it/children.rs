@@ -25,14 +25,14 @@ fn words(line: &str) -> Vec<String> {
 }
 
 impl Rig {
-    async fn start(bench: &Bench, guest: &str, acts: &str, mut extension: PlanExtension) -> Self {
+    async fn start(bench: &Bench, guest: &str, acts: &str, extension: PlanExtension) -> Self {
         let mut stage = http::stage();
         stage.grant.env = vec![("OF".into(), "task".into())];
         stage.grant.limits.memory = Bytes::mib(64);
+        stage.grant.pids = Some(4);
         let (log, shell) = (stage.output.clone(), bench.component("parent").await.into());
         let plan = stage.plan(guest, &Vec::from_iter(acts.split_whitespace()));
-        extension.grant.pids.get_or_insert(4);
-        let sandbox = bench.runtime.start_extended(&bench.component(guest).await, plan, extension);
+        let sandbox = bench.runtime.start(&bench.component(guest).await, plan, extension);
         Self { sandbox: Arc::new(sandbox.unwrap()), log, shell }
     }
 

@@ -122,7 +122,7 @@ async fn a_command_is_not_an_http_task() {
     let bench = Bench::new();
     let component = bench.component("spin").await;
     assert_eq!(component.kind(), WorkloadKind::Command);
-    let sandbox = bench.runtime.start(&component, Stage::default().plan("spin", &[])).unwrap();
+    let sandbox = bench.start_code(&component, Stage::default().plan("spin", &[]));
     let (_client, server) = tokio::io::duplex(64);
     assert!(sandbox.serve(server, crate::bench::CLIENT).await.is_err());
 }

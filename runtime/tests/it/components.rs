@@ -91,7 +91,7 @@ async fn the_reason_of_a_trap_names_the_functions() {
         ),
     ] {
         let component = prepare(&bench, &command("", body)).await.unwrap();
-        let sandbox = bench.runtime.start(&component, Stage::default().plan("x", &[])).unwrap();
+        let sandbox = bench.start_code(&component, Stage::default().plan("x", &[]));
         let outcome = tokio::time::timeout(LIMIT, sandbox.wait()).await.unwrap();
         assert_eq!(outcome, Outcome::Trapped(reason.into()));
     }
@@ -131,7 +131,7 @@ async fn a_handler_that_can_not_be_created_fails_its_task() {
     let bench = Bench::new();
     let component = prepare(&bench, &handler("unreachable")).await.unwrap();
     assert_eq!(component.kind(), WorkloadKind::Http);
-    let sandbox = bench.runtime.start(&component, Stage::default().plan("x", &[])).unwrap();
+    let sandbox = bench.start_code(&component, Stage::default().plan("x", &[]));
     let outcome = tokio::time::timeout(LIMIT, sandbox.wait()).await.unwrap();
     assert_eq!(
         outcome,
@@ -143,7 +143,7 @@ async fn a_handler_that_can_not_be_created_fails_its_task() {
 async fn a_request_does_not_hold_up_the_end_of_a_handler_that_is_never_ready() {
     let bench = Bench::new();
     let component = prepare(&bench, &handler("(loop br 0)")).await.unwrap();
-    let sandbox = bench.runtime.start(&component, Stage::default().plan("x", &[])).unwrap();
+    let sandbox = bench.start_code(&component, Stage::default().plan("x", &[]));
     let body = Empty::new().map_err(|never| match never {}).boxed_unsync();
     let request = Request::get("http://web/").body(body).unwrap();
     let asked = tokio::spawn(sandbox.enter().unwrap().answer(request, CLIENT));

@@ -95,10 +95,8 @@ async fn check_escapes(bench: &Bench, layer: Option<Arc<WritableLayer>>, allowed
     let (output, mut extension) = (stage.output.clone(), PlanExtension::default());
     extension.layer = layer;
     let component = bench.component("rt-escape").await;
-    let sandbox = bench
-        .runtime
-        .start_extended(&component, stage.plan("rt-escape", &["files"]), extension)
-        .unwrap();
+    let sandbox =
+        bench.runtime.start(&component, stage.plan("rt-escape", &["files"]), extension).unwrap();
     let outcome = tokio::time::timeout(LIMIT, sandbox.wait()).await.unwrap();
     let text = output.text();
     assert_eq!(outcome, Outcome::Exited(0), "{text}");

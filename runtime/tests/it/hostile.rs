@@ -4,9 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{Bytes, Limits, NanoCpus};
-use skep_runtime::{
-    INSTANCE_COST, LOG_BURST_MAX, Outcome, PlanExtension, PrepareError, RuntimeConfig, Sandbox,
-};
+use skep_runtime::{INSTANCE_COST, LOG_BURST_MAX, Outcome, PrepareError, RuntimeConfig, Sandbox};
 
 use crate::bench::{Bench, LIMIT, Stage, digest};
 use crate::http::{get, stage as http_stage};
@@ -103,11 +101,11 @@ async fn all_tasks_together_have_what_the_node_has_for_them() {
     let config = RuntimeConfig { guest_memory: all, ..RuntimeConfig::new(cache.path().to_owned()) };
     let bench = Bench { runtime: skep_runtime::Runtime::new(config), cache };
     let stage = || Stage::with_limits(limits(Bytes::mib(32)));
-    let (reserving, mut extension) = (stage(), PlanExtension::default());
-    extension.grant.reserved_memory_bytes = 32 * MIB;
+    let mut reserving = stage();
+    reserving.grant.reserved_memory_bytes = 32 * MIB;
     let (hostile, output) = (bench.component("hostile").await, reserving.output.clone());
     let plan = reserving.plan("hostile", &["hold"]);
-    let holder = bench.runtime.start_extended(&hostile, plan, extension).unwrap();
+    let holder = bench.start_code(&hostile, plan);
     output.wait_for("holds").await;
     // The second gets what the reservation leaves, though its own limit allows more.
     let (outcome, text) = bench.run("rt-acts", &["try-grow", "20", "grow", "20"], stage()).await;
@@ -153,7 +151,7 @@ async fn a_guest_that_grows_several_memories_and_tables_in_steps_meets_one_limit
         let component = crate::components::prepare(&bench, &wat).await.unwrap();
         let limit = Bytes::mib(16);
         let plan = Stage::with_limits(limits(limit)).plan("x", &[]);
-        let sandbox = bench.runtime.start(&component, plan).unwrap();
+        let sandbox = bench.start_code(&component, plan);
         let outcome = tokio::time::timeout(LIMIT, sandbox.wait()).await.unwrap();
         assert_eq!(outcome, Outcome::OutOfMemory { limit }, "steps of {step}");
         // All of it was released.

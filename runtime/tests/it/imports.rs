@@ -1,6 +1,6 @@
 //! Imports that the host lacks.
 
-use skep_api::GrantExtension;
+use skep_api::Grant;
 use skep_runtime::Outcome;
 
 use crate::bench::{Bench, Stage};
@@ -27,10 +27,10 @@ async fn unused_missing_imports_run_unless_the_swarm_is_strict() {
         (import "bare" (func))"#;
     let bench = Bench::new();
     let component = prepare(&bench, &command(imports, "")).await.unwrap();
-    let sandbox = bench.runtime.start(&component, Stage::default().plan("x", &[])).unwrap();
+    let sandbox = bench.start_code(&component, Stage::default().plan("x", &[]));
     assert_eq!(sandbox.wait().await, Outcome::Exited(0));
 
-    let mut grant = GrantExtension { deny_wasi_0_3: true, ..Default::default() };
+    let mut grant = Grant { deny_wasi_0_3: true, ..Default::default() };
     component.check_policy(&grant).unwrap();
     grant.strict_imports = true;
     let error = component.check_policy(&grant).unwrap_err();

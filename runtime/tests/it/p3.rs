@@ -57,7 +57,7 @@ async fn a_command_with_both_entries_runs_that_of_0_3() {
         (export "wasi:cli/run@0.3.0" (instance $new)))"#;
     let bench = Bench::new();
     let component = crate::components::prepare(&bench, both).await.unwrap();
-    let sandbox = bench.runtime.start(&component, Stage::default().plan("x", &[])).unwrap();
+    let sandbox = bench.start_code(&component, Stage::default().plan("x", &[]));
     assert_eq!(sandbox.wait().await, Outcome::Exited(1));
 }
 
@@ -87,7 +87,7 @@ async fn an_instance_serves_one_request_after_the_other_unless_the_service_wants
     let code = bench.with_memory("rt-http-3", 100).await;
     let limits = skep_api::Limits { memory: skep_api::Bytes::mib(12), ..Default::default() };
     let plan = Stage::with_limits(limits).plan("web", &[]);
-    let sandbox = Arc::new(bench.runtime.start(&code, plan).unwrap());
+    let sandbox = Arc::new(bench.start_code(&code, plan));
     // Many, because only some arrive at the moment when the instance becomes idle.
     for count in 1..=300 {
         assert_eq!(get(&sandbox, "/served").await, (StatusCode::OK, count.to_string()));

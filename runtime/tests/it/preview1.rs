@@ -53,7 +53,7 @@ async fn a_module_runs_as_a_command_with_the_same_files() {
         ..Stage::default()
     };
     let output = stage.output.clone();
-    let sandbox = bench.runtime.start(&component, stage.plan("copy", &[])).unwrap();
+    let sandbox = bench.start_code(&component, stage.plan("copy", &[]));
     let outcome = tokio::time::timeout(LIMIT, sandbox.wait()).await.unwrap();
     assert_eq!(output.text(), "from a config\n");
     assert_eq!(outcome, Outcome::Exited(3));
@@ -84,7 +84,7 @@ async fn a_library_module_becomes_the_component_that_its_world_describes() {
     );
     let bench = Bench::new();
     let component = prepare(&bench, &library).await.unwrap();
-    let sandbox = bench.runtime.start(&component, Stage::default().plan("x", &["a"])).unwrap();
+    let sandbox = bench.start_code(&component, Stage::default().plan("x", &["a"]));
     assert_eq!(sandbox.wait().await, Outcome::Exited(202));
 }
 
@@ -105,7 +105,7 @@ fn command(body: &str) -> String {
 async fn outcome(body: &str, stage: Stage) -> Outcome {
     let bench = Bench::new();
     let component = prepare(&bench, &command(body)).await.unwrap();
-    let sandbox = bench.runtime.start(&component, stage.plan("x", &[])).unwrap();
+    let sandbox = bench.start_code(&component, stage.plan("x", &[]));
     tokio::time::timeout(LIMIT, sandbox.wait()).await.unwrap()
 }
 
@@ -154,12 +154,12 @@ async fn a_module_has_health_checks_and_is_stopped_through_its_input_or_killed()
     let mut stage = Stage::default();
     stage.grant.open_stdin = true;
     let component = prepare(&bench, &command(reads)).await.unwrap();
-    let sandbox = bench.runtime.start(&component, stage.plan("x", &[])).unwrap();
+    let sandbox = bench.start_code(&component, stage.plan("x", &[]));
     assert_eq!(sandbox.run_again(vec!["check".into()]).await.0, Outcome::Exited(9));
     assert_eq!(sandbox.stop(LIMIT).await, Outcome::Exited(0));
 
     let component = prepare(&bench, &command("(loop br 0)")).await.unwrap();
-    let sandbox = bench.runtime.start(&component, Stage::default().plan("x", &[])).unwrap();
+    let sandbox = bench.start_code(&component, Stage::default().plan("x", &[]));
     assert_eq!(sandbox.stop(std::time::Duration::from_millis(20)).await, Outcome::Killed);
 }
 

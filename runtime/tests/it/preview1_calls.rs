@@ -124,7 +124,7 @@ impl Script {
         let bench = Bench::new();
         let component = prepare(&bench, &module).await.unwrap();
         let output = stage.output.clone();
-        let sandbox = bench.runtime.start(&component, stage.plan("x", &["yz"])).unwrap();
+        let sandbox = bench.start_code(&component, stage.plan("x", &["yz"]));
         match tokio::time::timeout(LIMIT, sandbox.wait()).await.unwrap() {
             Outcome::Exited(0) => output.text(),
             Outcome::Exited(step) => panic!("expected: {}", self.steps[step as usize - 1]),

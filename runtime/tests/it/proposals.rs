@@ -21,7 +21,7 @@ async fn run(items: &str, body: &str) -> Outcome {
     let bench = Bench::new();
     let component = prepare(&bench, &wat).await.unwrap();
     let plan = Stage::with_limits(Limits { memory: MEMORY, ..Limits::default() }).plan("x", &[]);
-    let sandbox = bench.runtime.start(&component, plan).unwrap();
+    let sandbox = bench.start_code(&component, plan);
     tokio::time::timeout(LIMIT, sandbox.wait()).await.unwrap()
 }
 

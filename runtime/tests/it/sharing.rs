@@ -24,7 +24,7 @@ struct Rig {
 impl Rig {
     fn start(&self, stage: Stage) -> (Arc<Sandbox>, Arc<Lines>) {
         let log = stage.output.clone();
-        (self.bench.runtime.start(&self.code, stage.plan("web", &[])).unwrap().into(), log)
+        (self.bench.start_code(&self.code, stage.plan("web", &[])).into(), log)
     }
 }
 

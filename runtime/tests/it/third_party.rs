@@ -39,7 +39,7 @@ fn compile_c_program() {
 async fn run(bench: &Bench, name: &str, args: &[&str], stage: Stage) -> (Outcome, String) {
     let component = prepare(bench, name).await;
     let output = stage.output.clone();
-    let sandbox = bench.runtime.start(&component, stage.plan(name, args)).unwrap();
+    let sandbox = bench.start_code(&component, stage.plan(name, args));
     let outcome = tokio::time::timeout(LIMIT, sandbox.wait()).await.expect("it ends");
     (outcome, output.text())
 }
@@ -49,7 +49,7 @@ async fn a_third_party_web_server_responds() {
     let bench = Bench::new();
     let component = prepare(&bench, "http.wasm").await;
     assert_eq!(component.kind(), WorkloadKind::Http);
-    let sandbox = bench.runtime.start(&component, Stage::default().plan("http", &[])).unwrap();
+    let sandbox = bench.start_code(&component, Stage::default().plan("http", &[]));
     let sandbox = std::sync::Arc::new(sandbox);
     let (mut near, far) = Pipe::pair();
     let serving = sandbox.clone();

@@ -316,7 +316,7 @@ impl Worker {
         let (Some(entry), Some(task)) = (self.tasks.get_mut(&id), self.wanted.task(id)) else {
             return;
         };
-        let recorded = self.wanted.extension(id).unwrap_or_default().storage.recorded_volumes;
+        let recorded = task.grant.storage.recorded_volumes.clone();
         if self
             .machine
             .volumes

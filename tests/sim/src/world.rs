@@ -400,7 +400,7 @@ impl World {
             }
             let news = lead.dispatcher.news(&view);
             for (node, mut message) in news {
-                bugs::in_message(self.features.bug, &view, &mut message);
+                bugs::in_message(self.features.bug, &mut message);
                 self.invariants.sent(&view, node, &message)?;
                 self.operator.iter_mut().for_each(|operator| operator.model.sent(node, &message));
                 self.check_promises(|model| promises::sent(model, &view, node))?;

@@ -164,7 +164,7 @@ impl Lock {
         Some(Self {
             service: set.task(id)?.service,
             original: set.original_of(id).unwrap_or(id),
-            lifetime: set.extension(id).ok()?.update_lock?,
+            lifetime: set.task(id)?.grant.update_lock?,
             until: Time::ZERO,
             is_held: false,
             delayed: None,
@@ -203,8 +203,8 @@ mod tests {
 
     use skep_api::UpdateReadiness::{Locked, Ready};
     use skep_api::{
-        Assignment, Assignments, AssignmentsKind, Grant, GrantExtension, Item, NodeExtension,
-        TaskState, TaskStatus,
+        Assignment, AssignmentItem, Assignments, AssignmentsKind, Grant, NodeSettings, TaskState,
+        TaskStatus,
     };
 
     use super::*;
@@ -212,7 +212,7 @@ mod tests {
     const TASK: Id<Task> = Id::from_u128(1);
     const SERVICE: Id<Service> = Id::from_u128(9);
 
-    type Edit = fn(&mut Assignment, &mut NodeExtension);
+    type Edit = fn(&mut Assignment, &mut NodeSettings);
 
     /// A running task with a lock of 30 s, and an offered update.
     fn assigned(edit: Edit) -> (WantedSet, Observed) {
@@ -229,20 +229,13 @@ mod tests {
             restart: None,
             kill: None,
         };
-        let (mut grant, mut node) = (GrantExtension::default(), NodeExtension::default());
-        grant.update_lock = Some(Duration::from_secs(30));
+        let mut node = NodeSettings::default();
+        task.grant.update_lock = Some(Duration::from_secs(30));
         node.update_guards.entry(SERVICE).or_default().offered = Some(2);
         edit(&mut task, &mut node);
         let seen = Observed { run: Run::Running, ..Observed::new(&task) };
-        let items = [
-            Item::Task(Box::new(task)),
-            Item::Grant(TASK, Arc::new(grant)),
-            Item::Node(Arc::new(node)),
-        ];
-        let (mut wanted, mut set) = (WantedSet::default(), Vec::new());
-        for item in items {
-            set.push(item.encode());
-        }
+        let set = vec![AssignmentItem::Task(Box::new(task)), AssignmentItem::Node(Arc::new(node))];
+        let mut wanted = WantedSet::default();
         wanted.apply(Assignments { kind: AssignmentsKind::Complete, set, remove: Vec::new() });
         (wanted, seen)
     }

@@ -10,14 +10,12 @@ mod slot;
 mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use skep_api::{
-    Assignment, AssignmentItem, AssignmentKey, Assignments, AssignmentsKind, Config, Error,
-    GrantExtension, Id, Item, ItemDecoder, ItemKey, NameTable, Network, Node, NodeExtension,
-    PeerNode, PortRoute, Protocol, Result, RouteBackend, RouteCertificate, Secret, SecretBytes,
-    Service, ServiceRoutes, StoreTable, Task, Time, Tombstones,
+    Assignment, AssignmentItem, AssignmentKey, Assignments, AssignmentsKind, Config, Id, NameTable,
+    Network, Node, NodeSettings, PeerNode, PortRoute, Protocol, RouteBackend, RouteCertificate,
+    Secret, SecretBytes, Service, ServiceRoutes, StoreTable, Task, Time, Tombstones,
 };
 
 pub use self::assignment_cache::{Kept, RECALL_AFTER, Withheld};
@@ -27,16 +25,14 @@ use crate::Wanted;
 /// A node's current assignments. An item in an [`Arc`] keeps its address until it is sent again.
 #[derive(Debug, Default)]
 pub struct WantedSet {
-    /// Also holds the content of configs.
-    decoder: ItemDecoder,
     /// In boxes, because a tree reserves space for about twice its values.
     tasks: BTreeMap<Id<Task>, Box<Assignment>>,
-    grants: BTreeMap<Id<Task>, Arc<GrantExtension>>,
     secrets: BTreeMap<Id<Secret>, SecretBytes>,
+    configs: BTreeMap<Id<Config>, Arc<Vec<u8>>>,
     names: BTreeMap<Id<Network>, NameTable>,
     ports: BTreeMap<(Protocol, u16), PortRoute>,
     peers: BTreeMap<Id<Node>, PeerNode>,
-    node: Option<Arc<NodeExtension>>,
+    node: Arc<NodeSettings>,
     routes: BTreeMap<Id<Service>, Arc<ServiceRoutes>>,
     backends: BTreeMap<Id<Service>, Arc<RouteBackend>>,
     stores: Option<Arc<StoreTable>>,
@@ -65,29 +61,26 @@ pub struct Affected {
 impl WantedSet {
     /// Applies a message and returns its changes.
     pub fn apply(&mut self, message: Assignments) -> Affected {
-        let node_before = self.node_extension();
-        let update = self.decoder.read(message);
-        let before = (update.kind == AssignmentsKind::Complete).then(|| {
-            let decoder = std::mem::take(&mut self.decoder);
+        let node_before = self.node.clone();
+        let before = (message.kind == AssignmentsKind::Complete).then(|| {
             let slots = std::mem::take(&mut self.slots);
-            std::mem::replace(self, Self { decoder, slots, ..Self::default() })
+            std::mem::replace(self, Self { slots, ..Self::default() })
         });
         let mut affected = Affected::default();
-        let mut regranted = BTreeSet::new();
-        let keys = update.set.iter().map(Item::key).chain(update.remove.iter().copied());
+        let keys =
+            message.set.iter().map(AssignmentItem::key).chain(message.remove.iter().copied());
         for key in keys {
             match key {
-                ItemKey::Task(id) => drop(affected.tasks.insert(id)),
-                ItemKey::Grant(id) => drop(regranted.insert(id)),
-                ItemKey::Names(id) => drop(affected.names.insert(id)),
-                ItemKey::Port(..) => affected.ports = true,
-                ItemKey::Peer(_) => affected.peers = true,
+                AssignmentKey::Task(id) => drop(affected.tasks.insert(id)),
+                AssignmentKey::Names(id) => drop(affected.names.insert(id)),
+                AssignmentKey::Port(..) => affected.ports = true,
+                AssignmentKey::Peer(_) => affected.peers = true,
                 // Secrets and configs never change, and the shell compares the other items itself.
                 _ => {}
             }
         }
-        update.set.into_iter().for_each(|item| self.insert(item));
-        update.remove.into_iter().for_each(|key| self.remove(key));
+        message.set.into_iter().for_each(|item| self.insert(item));
+        message.remove.into_iter().for_each(|key| self.remove(key));
         // A complete message affects the items that it omits, but not those that it repeats.
         if let Some(before) = before {
             match before.recalled {
@@ -95,17 +88,15 @@ impl WantedSet {
                 // An unchanged task may have been withheld until now.
                 Some(_) => affected.tasks.extend(before.tasks.keys()),
             }
-            keep_changed(&before.grants, &self.grants, &mut regranted);
             keep_changed(&before.names, &self.names, &mut affected.names);
             affected.ports = before.ports != self.ports;
             affected.peers = before.peers != self.peers;
         }
-        if node_before != self.node_extension() {
+        if node_before != self.node {
             affected.ports = true;
             // It says which services are local.
             affected.names.extend(self.names.keys());
         }
-        affected.tasks.extend(regranted.into_iter().filter(|id| self.tasks.contains_key(id)));
         self.update_slots(&mut affected);
         affected
     }
@@ -131,57 +122,32 @@ impl WantedSet {
 
     /// The content of a secret item.
     pub fn secret(&self, id: Id<Secret>) -> Option<&SecretBytes> {
-        let key = AssignmentKey::Secret(id);
-        self.secrets.get(&id).or_else(|| match self.decoder.encoded(key..=key).next()? {
-            AssignmentItem::Secret(_, content) => Some(content),
-            _ => None,
-        })
+        self.secrets.get(&id)
     }
 
     /// The content of a config item.
     pub fn config(&self, id: Id<Config>) -> Option<&Arc<Vec<u8>>> {
-        self.configs_in(id..=id).next().map(|(_, content)| content)
-    }
-
-    /// The config items whose ids are in a range.
-    pub fn configs_in(
-        &self,
-        ids: RangeInclusive<Id<Config>>,
-    ) -> impl Iterator<Item = (Id<Config>, &Arc<Vec<u8>>)> {
-        let keys = AssignmentKey::Config(*ids.start())..=AssignmentKey::Config(*ids.end());
-        self.decoder.encoded(keys).filter_map(|item| match item {
-            AssignmentItem::Config(id, content) => Some((*id, content)),
-            _ => None,
-        })
-    }
-
-    /// The extension of a task's grant. One that did not decode is an error, never the default.
-    pub fn extension(&self, task: Id<Task>) -> Result<GrantExtension> {
-        let granted = self.original_of(task).unwrap_or(task);
-        let mut extension = self.or_default(ItemKey::Grant(granted), self.grants.get(&granted))?;
-        self.adapt_extension(task, &mut extension);
-        Ok(extension)
+        self.configs.get(&id)
     }
 
     /// The upstreams of a task.
     pub fn upstreams(&self, task: Id<Task>) -> &[skep_api::UpstreamGrant] {
-        let granted = self.grants.get(&self.original_of(task).unwrap_or(task));
-        granted.map(|it| it.upstreams.as_slice()).unwrap_or_default()
+        self.assigned_grant(task).map(|it| it.upstreams.as_slice()).unwrap_or_default()
     }
 
     /// The schedule of a standing task.
     pub(crate) fn schedule(&self, task: Id<Task>) -> Option<&skep_api::ScheduleGrant> {
-        self.grants.get(&task)?.schedule.as_deref()
+        self.task(task)?.grant.schedule.as_deref()
     }
 
-    /// The assignments that concern the node as a whole.
-    pub fn node_extension(&self) -> Result<NodeExtension> {
-        self.or_default(ItemKey::Node, self.node.as_ref())
+    /// The settings of the node as a whole.
+    pub fn node_settings(&self) -> &NodeSettings {
+        &self.node
     }
 
     /// The services whose updates this node may delay.
     pub fn update_guards(&self) -> impl Iterator<Item = (&Id<Service>, &skep_api::UpdateGuard)> {
-        self.node.iter().flat_map(|node| &node.update_guards)
+        self.node.update_guards.iter()
     }
 
     /// The names of a network that a task of this node is on.
@@ -224,52 +190,43 @@ impl WantedSet {
         self.certificates.get(&shard)
     }
 
-    /// The errors of the items that did not decode. Their previous versions stay in force.
-    pub fn errors(&self) -> impl Iterator<Item = &Error> {
-        self.decoder.errors()
-    }
-
-    fn or_default<T: Clone + Default>(&self, key: ItemKey, value: Option<&Arc<T>>) -> Result<T> {
-        match self.decoder.error(key) {
-            Some(error) => Err(error.clone()),
-            None => Ok(value.map(|value| T::clone(value)).unwrap_or_default()),
-        }
-    }
-
-    fn insert(&mut self, item: Item) {
+    fn insert(&mut self, item: AssignmentItem) {
         match item {
-            Item::Task(task) => drop(self.tasks.insert(task.task, task)),
-            Item::Grant(task, extension) => drop(self.grants.insert(task, extension)),
-            Item::Secret(id, content) => drop(self.secrets.insert(id, content)),
-            Item::Names(table) => drop(self.names.insert(table.network, table)),
-            Item::Port(route) => drop(self.ports.insert((route.protocol, route.published), route)),
-            Item::Peer(peer) => drop(self.peers.insert(peer.node, peer)),
-            Item::Node(extension) => self.node = Some(extension),
-            Item::Routes(routes) => drop(self.routes.insert(routes.service, routes)),
-            Item::Backend(backend) => drop(self.backends.insert(backend.service(), backend)),
-            Item::Stores(table) => self.stores = Some(table),
-            Item::Tombstones(tombstones) => self.tombstones = Some(tombstones),
-            Item::Certificates(shard, list) => drop(self.certificates.insert(shard, list)),
-            // The decoder holds configs.
-            _ => {}
+            AssignmentItem::Task(task) => drop(self.tasks.insert(task.task, task)),
+            AssignmentItem::Secret(id, content) => drop(self.secrets.insert(id, content)),
+            AssignmentItem::Config(id, content) => drop(self.configs.insert(id, content)),
+            AssignmentItem::Names(table) => drop(self.names.insert(table.network, table)),
+            AssignmentItem::Port(route) => {
+                drop(self.ports.insert((route.protocol, route.published), route))
+            }
+            AssignmentItem::Peer(peer) => drop(self.peers.insert(peer.node, peer)),
+            AssignmentItem::Node(settings) => self.node = settings,
+            AssignmentItem::Routes(routes) => drop(self.routes.insert(routes.service, routes)),
+            AssignmentItem::Backend(backend) => {
+                drop(self.backends.insert(backend.service(), backend))
+            }
+            AssignmentItem::Stores(table) => self.stores = Some(table),
+            AssignmentItem::Tombstones(tombstones) => self.tombstones = Some(tombstones),
+            AssignmentItem::Certificates(shard, list) => {
+                drop(self.certificates.insert(shard, list))
+            }
         }
     }
 
-    fn remove(&mut self, key: ItemKey) {
+    fn remove(&mut self, key: AssignmentKey) {
         match key {
-            ItemKey::Task(id) => drop(self.tasks.remove(&id)),
-            ItemKey::Grant(task) => drop(self.grants.remove(&task)),
-            ItemKey::Secret(id) => drop(self.secrets.remove(&id)),
-            ItemKey::Names(id) => drop(self.names.remove(&id)),
-            ItemKey::Port(protocol, port) => drop(self.ports.remove(&(protocol, port))),
-            ItemKey::Peer(id) => drop(self.peers.remove(&id)),
-            ItemKey::Node => self.node = None,
-            ItemKey::Routes(service) => drop(self.routes.remove(&service)),
-            ItemKey::Backend(service) => drop(self.backends.remove(&service)),
-            ItemKey::Stores => self.stores = None,
-            ItemKey::Tombstones => self.tombstones = None,
-            ItemKey::Certificates(shard) => drop(self.certificates.remove(&shard)),
-            _ => {}
+            AssignmentKey::Task(id) => drop(self.tasks.remove(&id)),
+            AssignmentKey::Secret(id) => drop(self.secrets.remove(&id)),
+            AssignmentKey::Config(id) => drop(self.configs.remove(&id)),
+            AssignmentKey::Names(id) => drop(self.names.remove(&id)),
+            AssignmentKey::Port(protocol, port) => drop(self.ports.remove(&(protocol, port))),
+            AssignmentKey::Peer(id) => drop(self.peers.remove(&id)),
+            AssignmentKey::Node => self.node = Arc::default(),
+            AssignmentKey::Routes(service) => drop(self.routes.remove(&service)),
+            AssignmentKey::Backend(service) => drop(self.backends.remove(&service)),
+            AssignmentKey::Stores => self.stores = None,
+            AssignmentKey::Tombstones => self.tombstones = None,
+            AssignmentKey::Certificates(shard) => drop(self.certificates.remove(&shard)),
         }
     }
 }
@@ -446,80 +403,13 @@ mod tests {
         assert_eq!(set.ports().map(|r| r.target).collect::<Vec<_>>(), [9090]);
     }
 
-    fn grant(task: u128, reserved_memory_bytes: u64) -> AssignmentItem {
-        let extension = GrantExtension { reserved_memory_bytes, ..Default::default() };
-        Item::Grant(Id::from_u128(task), Arc::new(extension)).encode()
-    }
-
     #[test]
-    fn a_cached_grant_extension_of_level_7_stays_readable() {
-        let stored = include_bytes!("../../../tests/golden/level-7.grant.json");
-        let connections = r#"{"db:5432": {"pool_size": 10, "max_age": "1m", "ca": "db-ca"}}"#;
-        let mut expected = GrantExtension {
-            connections: skep_api::ConnectionSettings::parse_all(connections).unwrap(),
-            ..Default::default()
-        };
-        expected.storage.shared_interpreters.push(skep_api::Digest([1; 32]).to_string());
-        expected.storage.needs_image_proof = true;
-        expected.storage.has_foreign_image_name = true;
-        expected.event_timeout = Some(std::time::Duration::from_secs(30));
-        expected.is_only_publisher = true;
-        expected.labels.insert("tier".to_owned(), "db".to_owned());
-        assert_eq!(GrantExtension::decode(stored).unwrap(), expected);
-    }
-
-    fn damaged(key: ItemKey) -> AssignmentItem {
-        let AssignmentKey::Config(id) = key.encode() else { panic!("{key:?} is a secret") };
-        config(id.as_u128())
-    }
-
-    #[test]
-    fn a_grant_extension_affects_its_task_in_any_order() {
+    fn the_cache_gets_configs_and_stores_but_no_certificates() {
+        let stores = AssignmentItem::Stores(Arc::default());
+        let certificates = AssignmentItem::Certificates(3, [RouteCertificate::default()].into());
         let mut set = WantedSet::default();
-        let reserved = |set: &WantedSet| {
-            set.extension(Id::from_u128(1)).map(|extension| extension.reserved_memory_bytes)
-        };
-        let running = || task(1, TaskState::Running);
-        for (message, tasks, expected) in [
-            (complete(vec![grant(1, 5)]), &[][..], 0),
-            (incremental(vec![running()], Vec::new()), &[1], 5),
-            (complete(vec![grant(1, 5), running()]), &[], 5),
-            (complete(vec![running(), grant(1, 6)]), &[1], 6),
-            (incremental(vec![grant(1, 7)], Vec::new()), &[1], 7),
-            (incremental(Vec::new(), vec![grant(1, 7).key()]), &[1], 0),
-        ] {
-            assert_eq!(set.apply(message), affected(tasks, &[], false));
-            assert_eq!(reserved(&set), Ok(expected));
-        }
-    }
-
-    #[test]
-    fn a_damaged_item_is_reported_and_never_read_as_absent() {
-        let mut set = WantedSet::default();
-        set.apply(complete(vec![Item::Stores(Arc::default()).encode()]));
-        let id = Id::from_u128(1);
-        let keys = [ItemKey::Grant(id), ItemKey::Node, ItemKey::Stores];
-        let mut items = Vec::from(keys.map(damaged));
-        items.push(task(1, TaskState::Running));
-        set.apply(complete(items));
-        assert!(set.extension(id).is_err() && set.node_extension().is_err());
-        assert!(set.stores().is_some(), "the previous table stays");
-        assert_eq!(set.errors().count(), 3);
-
-        let changes = set.apply(incremental(Vec::new(), keys.map(ItemKey::encode).into()));
-        assert!(changes.ports && set.extension(id).is_ok() && set.stores().is_none());
-        assert_eq!(set.errors().count(), 0);
-    }
-
-    #[test]
-    fn the_cache_gets_extensions_as_they_were_received_but_no_certificates() {
-        let json = Arc::new(br#"{"from_a_later_release":1}"#.to_vec());
-        let table = AssignmentItem::Config(StoreTable::ID, json);
-        let certificates = Item::Certificates(3, [RouteCertificate::default()].into()).encode();
-        let mut set = WantedSet::default();
-        set.apply(complete(vec![table.clone(), certificates]));
+        set.apply(complete(vec![config(6), stores.clone(), certificates]));
         assert!(set.stores().is_some() && set.certificates(3).is_some());
-        assert!(set.secret(RouteCertificate::shard_id(3)).is_some());
-        assert_eq!(set.keep(Time::ZERO, Time::ZERO, |_| None).items, [table]);
+        assert_eq!(set.keep(Time::ZERO, Time::ZERO, |_| None).items, [config(6), stores]);
     }
 }

@@ -15,7 +15,7 @@ use rustls::client::verify_server_name;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
-use skep_api::{AssignmentItem, CertificateSource, Id, Item, RouteCertificate, Service};
+use skep_api::{AssignmentItem, CertificateSource, Id, RouteCertificate, Service};
 use skep_worker_core::WantedSet;
 
 /// Stands for the label that a wildcard matches. Only a wildcard is valid for it.
@@ -41,7 +41,7 @@ pub(crate) fn items(wanted: &WantedSet, services: &BTreeSet<Id<Service>>) -> Vec
             }
         }
     }
-    Item::certificates(chosen.into_values()).into_iter().map(Item::encode).collect()
+    AssignmentItem::certificates(chosen.into_values())
 }
 
 /// Whether the key of `certificate` could impersonate hosts that are not the service's own.
@@ -96,20 +96,20 @@ mod tests {
             certificate.pem.0 = made.cert.pem() + &made.signing_key.serialize_pem();
             certificate
         });
-        let mut all = Item::certificates(certificates);
+        let mut all = AssignmentItem::certificates(certificates);
         for service in [1, 2] {
             let hosts = routes.iter().filter(|route| route.0 == service);
             let specs = hosts
                 .map(|(_, host, _)| RouteSpec { host: (*host).to_owned(), ..Default::default() });
             let routes = ServiceRoutes::new(Id::from_u128(service), specs.collect());
-            all.push(Item::Routes(Arc::new(routes)));
+            all.push(AssignmentItem::Routes(Arc::new(routes)));
         }
         let load = |set| {
             let mut wanted = WantedSet::default();
             wanted.apply(Assignments { kind: AssignmentsKind::Complete, set, remove: Vec::new() });
             wanted
         };
-        let wanted = load(all.into_iter().map(Item::encode).collect());
+        let wanted = load(all);
         let cached = load(items(&wanted, &[Id::from_u128(1)].into()));
         let shards = (0..RouteCertificate::SHARDS).filter_map(|shard| cached.certificates(shard));
         let all = Vec::from_iter(shards.flat_map(|shard| shard.iter()));

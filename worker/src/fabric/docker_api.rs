@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use skep_api::{DockerApi, GrantExtension, Id, Task};
+use skep_api::{DockerApi, Grant, Id, Task};
 use skep_runtime::Pipe;
 use tokio::sync::Semaphore;
 
@@ -39,8 +39,8 @@ impl Fabric {
 
 impl TaskNetwork {
     /// Adds the Docker API, if the task is granted it.
-    pub(crate) fn with_docker_api(self, granted: &GrantExtension) -> Self {
-        if granted.docker_api && granted.tenant.is_none() {
+    pub(crate) fn with_docker_api(self, grant: &Grant) -> Self {
+        if grant.docker_api && grant.tenant.is_none() {
             self.member.docker_api.get_or_init(|| Arc::new(Semaphore::new(CONNECTIONS_MAX)));
         }
         self

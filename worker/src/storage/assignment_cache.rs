@@ -87,7 +87,8 @@ impl AssignmentCache {
     pub(crate) fn read(&mut self) -> Option<Kept> {
         let read = || -> io::Result<Option<(Kept, bool)>> {
             let Some(plaintext) = self.open(ASSIGNMENTS)? else { return Ok(None) };
-            let pb::Kept { heard_at, stored_at, earlier_items, items } = pb::Kept::decode(plaintext.as_slice())?;
+            let pb::Kept { heard_at, stored_at, earlier_items, items } =
+                pb::Kept::decode(plaintext.as_slice())?;
             let is_earlier = earlier_items != NO_EARLIER_ITEMS;
             let items = if is_earlier { earlier_items } else { items };
             let items = items.into_iter().map(AssignmentItem::try_from);
@@ -218,7 +219,9 @@ impl AssignmentCache {
         let plaintext = self.open(ASSIGNMENTS)?.ok_or(io::ErrorKind::NotFound)?;
         let mut saved = pb::Kept::decode(plaintext.as_slice())?;
         for items in [&mut saved.earlier_items, &mut saved.items] {
-            items.retain(|item| !AssignmentItem::try_from(item.clone()).is_ok_and(|it| is_removed(&it)));
+            items.retain(|item| {
+                !AssignmentItem::try_from(item.clone()).is_ok_and(|it| is_removed(&it))
+            });
         }
         let record = self.encrypt(ASSIGNMENTS, &saved.encode_to_vec())?;
         let mut file = File::options().write(true).open(self.dir.join(ASSIGNMENTS))?;
@@ -251,7 +254,8 @@ impl AssignmentCache {
             }
             "certificates" => {
                 let json = SecretBytes::new(std::mem::take(&mut *plaintext));
-                let list = RouteCertificate::decode_shard(&json).ok_or(io::ErrorKind::InvalidData)?;
+                let list =
+                    RouteCertificate::decode_shard(&json).ok_or(io::ErrorKind::InvalidData)?;
                 Some(AssignmentItem::Certificates(id.parse().map_err(io::Error::other)?, list))
             }
             _ => None,
@@ -310,7 +314,9 @@ fn named_content<'a>(
     match item {
         AssignmentItem::Secret(id, data) => Some((format!("secret-{id}"), data.expose())),
         AssignmentItem::Config(id, data) => Some((format!("config-{id}"), data.as_slice())),
-        AssignmentItem::Certificates(shard, _) => Some((format!("certificates-{shard}"), json?.expose())),
+        AssignmentItem::Certificates(shard, _) => {
+            Some((format!("certificates-{shard}"), json?.expose()))
+        }
         _ => None,
     }
 }

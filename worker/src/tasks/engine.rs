@@ -437,7 +437,7 @@ impl Ready for Compiled {
         mut plan: Plan,
         mut extension: PlanExtension,
     ) -> Result<Arc<dyn Running>, Error> {
-        if extension.grant.tenant.is_some() {
+        if plan.grant.tenant.is_some() {
             return Err(Error::internal("the task's stack was given to a tenant while it started"));
         }
         super::plan::apply_image(&self.image, &mut plan, &mut extension)?;
@@ -447,10 +447,10 @@ impl Ready for Compiled {
             return Ok(Arc::new(self.runtime.start_app(app, parts.collect(), plan, extension)?));
         }
         let (component, files) = &self.parts[0];
-        component.check_policy(&extension.grant)?;
+        component.check_policy(&plan.grant)?;
         extension.image_files.clone_from(files);
         extension.snapshot.clone_from(&self.snapshot);
-        Ok(Arc::new(self.runtime.start_extended(component, plan, extension)?))
+        Ok(Arc::new(self.runtime.start(component, plan, extension)?))
     }
 }
 

@@ -7,9 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use skep_api::{
-    Assignment, Bytes, DirGrant, DirSource, Error, FileGrant, FileSource, GrantExtension,
-};
+use skep_api::{Assignment, Bytes, DirGrant, DirSource, Error, FileGrant, FileSource};
 use skep_images::RunnableImage;
 use skep_runtime::{
     DiskReserve, FileData, Plan, PlanDir, PlanDirSource, PlanExtension, PlanFile, Space,
@@ -37,28 +35,15 @@ pub(crate) struct Files {
     pub(crate) template_inputs: BTreeMap<usize, TemplateInputs>,
 }
 
-/// The extension of a task's plan.
-pub(crate) fn extension(
-    task: &Assignment,
-    set: &WantedSet,
-    plan: &Plan,
-    template_inputs: BTreeMap<usize, TemplateInputs>,
-) -> Result<PlanExtension, Error> {
-    let mut extension =
-        PlanExtension { template_inputs, grant: set.extension(task.task)?, ..Default::default() };
-    extension.grant.hostname = hostname(task, &extension.grant);
-    extension.blobs = super::bucket::open(plan, &extension.grant, set)?;
-    Ok(extension)
-}
-
 /// The name that a task has for its machine: the one that its service states, or its ID.
-fn hostname(task: &Assignment, granted: &GrantExtension) -> String {
-    if granted.hostname.is_empty() { task.task.to_string() } else { granted.hostname.clone() }
+pub(super) fn hostname(task: &Assignment) -> String {
+    let stated = &task.grant.hostname;
+    if stated.is_empty() { task.task.to_string() } else { stated.clone() }
 }
 
 /// The names with fixed addresses: those of `extra_hosts`, and the task's own.
-pub(super) fn hosts(task: &Assignment, granted: &GrantExtension) -> Vec<(String, IpAddr)> {
-    let (mut hosts, own) = (granted.hosts.clone(), hostname(task, granted).to_ascii_lowercase());
+pub(super) fn hosts(task: &Assignment) -> Vec<(String, IpAddr)> {
+    let (mut hosts, own) = (task.grant.hosts.clone(), hostname(task).to_ascii_lowercase());
     if own != "localhost" && hosts.iter().all(|(name, _)| *name != own) {
         hosts.push((own, crate::fabric::Member::HOSTNAME_ADDRESS));
     }
@@ -75,7 +60,7 @@ pub(super) fn apply_image(
     image.defaults.apply(&mut plan.grant);
     // As in Docker, a variable of the service or the image wins.
     if plan.grant.env.iter().all(|(name, _)| name != "HOSTNAME") {
-        plan.grant.env.push(("HOSTNAME".to_owned(), extension.grant.hostname.clone()));
+        plan.grant.env.push(("HOSTNAME".to_owned(), plan.grant.hostname.clone()));
     }
     let Some((target, path)) = image.mount() else { return Ok(()) };
     let failed = |error: std::io::Error| {
@@ -91,13 +76,12 @@ pub(super) fn apply_image(
 
 /// The files of a task, with the content of the secrets and configs that came with it.
 pub(crate) fn files(task: &Assignment, set: &WantedSet) -> Result<Files, Error> {
-    let granted = set.extension(task.task)?;
     // Not even a template can read a bucket's credentials.
-    let withheld = granted.blobs.map(|bucket| bucket.credentials_path);
-    let files = task.grant.files.iter().filter(|file| Some(&file.path) != withheld.as_ref());
+    let withheld = task.grant.blobs.as_ref().map(|bucket| &bucket.credentials_path);
+    let files = task.grant.files.iter().filter(|file| Some(&file.path) != withheld);
     let files = files.map(|file| plan_file(file, set)).collect::<Result<Vec<_>, _>>()?;
-    match granted.templates {
-        Some(templates) => super::templates::render(&files, &task.grant.env, &templates),
+    match &task.grant.templates {
+        Some(templates) => super::templates::render(&files, &task.grant.env, templates),
         None => Ok(Files { files, template_inputs: BTreeMap::new() }),
     }
 }
@@ -120,39 +104,29 @@ fn plan_file(file: &FileGrant, set: &WantedSet) -> Result<PlanFile, Error> {
     Ok(PlanFile { path: file.path.clone(), mode: file.mode, data })
 }
 
-/// The extension of a task's grant. In assignments cached by 0.5.0, any service may be read-only.
-pub(super) fn granted(task: &Assignment, set: &WantedSet) -> GrantExtension {
-    let mut granted = set.extension(task.task).unwrap_or_default();
-    if !set.node_extension().is_ok_and(|node| node.allows_layers) {
-        granted.layer_mib = Some(0);
-    }
-    granted
-}
-
 /// Claims, fills and opens a task's volumes, and provides its layer. Blocks.
 pub(super) fn disk(
     mut task: Assignment,
-    granted: GrantExtension,
     image: Option<&RunnableImage>,
     volumes: &Volumes,
     binds: &Binds,
 ) -> Result<Disk, Error> {
-    let keeper = volumes.keeper(&task, &granted);
+    let keeper = volumes.keeper(&task);
     if let Some(keeper) = &keeper {
-        volumes.inherit(&mut task, keeper, &granted.storage)?;
+        volumes.inherit(&mut task, keeper)?;
     }
     let task = &task;
-    volumes.claim(task.task, &task.grant.dirs, &granted.storage)?;
+    volumes.claim(task.task, &task.grant.dirs, &task.grant.storage)?;
     for dir in &task.grant.dirs {
         if let DirSource::Host(source) = &dir.source
-            && skep_api::standalone::creates_bind(&granted.labels, &dir.path)
+            && skep_api::standalone::creates_bind(&task.grant.labels, &dir.path)
         {
             binds.create(source)?;
         }
     }
     let dirs = dirs(task, volumes, binds)?;
     skep_runtime::delete_abandoned_blobs(&dirs);
-    for dir in task.grant.dirs.iter().filter(|dir| !granted.nocopy.contains(&dir.path)) {
+    for dir in task.grant.dirs.iter().filter(|dir| !task.grant.nocopy.contains(&dir.path)) {
         let (Some(image), DirSource::Volume(_) | DirSource::Anonymous) = (image, &dir.source)
         else {
             continue;
@@ -168,24 +142,24 @@ pub(super) fn disk(
     // A static site has no component.
     let image = image.filter(|image| !image.parts.is_empty());
     let is_wanted =
-        image.is_some_and(|it| granted.layer_mib.is_some() || !it.defaults.predates_layers());
-    let layer = layer_size(task, &granted).filter(|_| is_wanted).and_then(|size| {
+        image.is_some_and(|it| task.grant.layer_mib.is_some() || !it.defaults.predates_layers());
+    let layer = layer_size(task).filter(|_| is_wanted).and_then(|size| {
         // A task also starts on a full or read-only disk.
-        let layer = volumes.layer(task.task, keeper, size, granted.storage.tenant.as_ref());
+        let layer = volumes.layer(task.task, keeper, size, task.grant.storage.tenant.as_ref());
         layer.inspect_err(|error| tracing::warn!(%error, "a task gets no writable layer")).ok()
     });
-    for (name, mut labels) in granted.volume_labels {
+    for (name, mut labels) in task.grant.volume_labels.clone() {
         labels.remove(skep_api::VOLUME_NOCOPY_LABEL);
         volumes.label(&name, labels)?;
     }
     Ok(Disk { dirs, layer })
 }
 
-fn layer_size(task: &Assignment, granted: &GrantExtension) -> Option<Bytes> {
+fn layer_size(task: &Assignment) -> Option<Bytes> {
     // A confined process gets the layer's parent, which must be its tenant's own.
-    let is_safe =
-        granted.tenant.is_none() || (granted.storage.tenant.is_some() && can_confine_layer(task));
-    let mib = granted.layer_mib.unwrap_or(LAYER_MIB_DEFAULT);
+    let is_safe = task.grant.tenant.is_none()
+        || (task.grant.storage.tenant.is_some() && can_confine_layer(task));
+    let mib = task.grant.layer_mib.unwrap_or(LAYER_MIB_DEFAULT);
     (is_safe && mib > 0).then(|| Bytes::mib(mib.into()))
 }
 

@@ -134,7 +134,7 @@ struct Entry {
     is_killed: bool,
     /// When its latest run began, in steady time.
     started_at: Option<Time>,
-    /// Kept here because a task that stops loses its extension.
+    /// Kept here because a task that stops loses them from its grant.
     labels: BTreeMap<String, String>,
     /// How often the task was started. Results from an earlier run are ignored.
     runs: u64,
@@ -276,9 +276,6 @@ impl<E: Engine> Supervisor<E> {
 
     /// Acts on a change of the assignments.
     async fn look_at(&mut self, affected: Affected) {
-        for error in self.wanted.errors() {
-            tracing::error!(%error, "an item of the assignments is ignored");
-        }
         if affected.peers {
             // Peers must be set before the names that resolve to them.
             self.parts.fabric.mesh().set_peers(self.wanted.peers().copied().collect());
@@ -299,12 +296,11 @@ impl<E: Engine> Supervisor<E> {
                 let entry =
                     self.tasks.entry(*id).or_insert_with(|| Box::new(Entry::new(task, contact)));
                 entry.seen.stop_grace = task.grant.stop_grace;
-                let extension = self.wanted.extension(*id).unwrap_or_default();
-                entry.labels.extend(extension.labels.clone());
+                entry.labels.extend(task.grant.labels.clone());
                 self.parts.fabric.outside().regrant(*id, &task.grant);
                 self.parts.fabric.outside().close_denied(*id, &task.grant, task.desired);
                 self.retain_image(task);
-                self.follow_extension(*id, task.desired, &extension);
+                self.follow_grant(*id);
             }
             self.schedules.follow(&self.wanted, *id);
             self.watch_cpu(*id);
@@ -313,13 +309,9 @@ impl<E: Engine> Supervisor<E> {
             self.advance(*id);
         }
         if self.parts.publisher.update_routes(&self.wanted) || affected.ports {
-            match self.wanted.node_extension() {
-                Ok(extension) => {
-                    self.parts.publisher.set_addresses(&extension.port_addresses);
-                    self.parts.publisher.trust(extension.trusted_proxies);
-                }
-                Err(error) => return tracing::error!(%error, "published ports are left unchanged"),
-            }
+            let settings = self.wanted.node_settings();
+            self.parts.publisher.set_addresses(&settings.port_addresses);
+            self.parts.publisher.trust(settings.trusted_proxies.clone());
             let troubles = self.parts.publisher.set(self.wanted.ports().cloned()).await;
             self.ports_tried(troubles);
         }

@@ -100,7 +100,7 @@ impl NodeStores {
             task: task.task,
             service: task.service,
             memory_bytes: limit.unwrap_or(MEMORY_BYTES_MAX),
-            declared: extension.grant.stores.keys().cloned().collect(),
+            declared: task.grant.stores.keys().cloned().collect(),
             log: Arc::downgrade(log),
             undeclared: Once::new(),
             creating: tokio::sync::Mutex::default(),

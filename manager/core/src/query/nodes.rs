@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use skep_api::{
-    Availability, Id, Item, Node, NodeState, PeerNode, PeerPlace, Service, SpecVersion,
+    AssignmentItem, Availability, Id, Node, NodeState, PeerNode, PeerPlace, Service, SpecVersion,
 };
 
 use crate::query::tenancy::allowed::allows_node;
@@ -57,9 +57,12 @@ pub(crate) fn suits_version(
 }
 
 /// The addresses of `nodes`.
-pub(crate) fn places(view: &View, nodes: impl IntoIterator<Item = Id<Node>>) -> Vec<Item> {
+pub(crate) fn places(
+    view: &View,
+    nodes: impl IntoIterator<Item = Id<Node>>,
+) -> Vec<AssignmentItem> {
     let places = nodes.into_iter().filter_map(|node| place(view.node(node)?));
-    places.map(Item::Peer).collect()
+    places.map(AssignmentItem::Peer).collect()
 }
 
 /// The node's mesh address, unless it has no mesh port or reported no address.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use cap_std::fs::Dir;
 use futures_util::StreamExt;
 use http::StatusCode;
-use skep_api::{Bytes, Error, Grant, GrantExtension, SecretBytes, WorkloadKind};
+use skep_api::{Bytes, Error, Grant, SecretBytes, WorkloadKind};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
@@ -85,9 +85,11 @@ async fn start(
         entry_script = Some(Arc::new((script, shell.into())));
     }
     let dirs = spec.mounts.into_iter().map(|spec| mount(client, spec));
+    let others = serde_json::from_str(&spec.grant_json)
+        .map_err(|error| Error::internal(format!("invalid grant: {error}")))?;
     let TaskSpec { args, env, cwd, limits, open_stdin, instance_reuse, .. } = spec;
     let plan = Plan {
-        grant: Grant { args, env, cwd, limits, open_stdin, instance_reuse, ..Grant::default() },
+        grant: Grant { args, env, cwd, limits, open_stdin, instance_reuse, ..others },
         files,
         dirs: dirs.collect::<Result<_, _>>().map_err(cannot_mount)?,
         network: Arc::new(client),
@@ -105,7 +107,6 @@ async fn start(
         snapshot_modules: spec.snapshot_modules,
         entry_script,
         console: spec.terminals.map(console),
-        grant: GrantExtension::decode(spec.extension.as_bytes())?,
         layer: spec.layer.map(|spec| layer(client, spec)).transpose().map_err(cannot_mount)?,
         template_inputs: spec.template_inputs,
         interpreter: spec.interpreter_serves.map(kind),
@@ -115,9 +116,9 @@ async fn start(
         return runtime.start_app(app, parts, plan, extension);
     }
     let part = parts.pop().ok_or_else(|| Error::invalid("the image has no component"))?;
-    part.component.check_policy(&extension.grant)?;
+    part.component.check_policy(&plan.grant)?;
     extension.image_files = part.files;
-    Ok(runtime.start_extended(&part.component, plan, extension)?)
+    Ok(runtime.start(&part.component, plan, extension)?)
 }
 
 fn mount(client: Client, spec: MountSpec) -> std::io::Result<PlanDir> {

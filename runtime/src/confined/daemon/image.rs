@@ -227,6 +227,7 @@ impl Launch {
         extension: PlanExtension,
     ) -> Result<Self, Error> {
         let Plan { grant, files, mut dirs, network, output, tracer } = plan;
+        let grant_json = serde_json::to_string(&grant).expect("all map keys are strings");
         let Grant { args, env, cwd, limits, open_stdin, instance_reuse, .. } = grant;
         let mut spaces = Vec::new();
         let mounts = dirs.iter().map(|dir| mount(dir, &mut spaces)).collect::<Result<_, _>>();
@@ -250,7 +251,7 @@ impl Launch {
             open_stdin,
             terminals: extension.console.as_ref().map(|console| console.terminals()),
             instance_reuse,
-            extension: serde_json::to_string(&extension.grant).expect("all map keys are strings"),
+            grant_json,
             interpreter_serves: extension.interpreter.map(WorkloadKind::takes_requests),
             app: image.app.clone(),
             parts: image.parts.iter().map(|part| part.spec.clone()).collect(),
@@ -269,7 +270,7 @@ impl Launch {
             spaces,
             mode_turn: Arc::default(),
             sockets: Semaphore::new(sockets.min(Semaphore::MAX_PERMITS)),
-            reserved_bytes: extension.grant.reserved_memory_bytes,
+            reserved_bytes: grant.reserved_memory_bytes,
             listeners: Default::default(),
         });
         dirs.retain(|dir| matches!(dir.source, PlanDirSource::HostDir(..)));

@@ -236,7 +236,7 @@ impl Container {
 
 /// The task's bucket, or else its volume.
 fn blobs_of(task: &Task) -> BlobResult<Arc<dyn Blobs>> {
-    match task.extension.grant.blobs {
+    match task.grant.blobs {
         Some(_) => task.extension.blobs.clone().ok_or_else(|| "the bucket is not open".to_owned()),
         None => Ok(Arc::new(Volume::of(task.whole_tree.as_ref().unwrap_or(&task.tree))?)),
     }
@@ -244,7 +244,7 @@ fn blobs_of(task: &Task) -> BlobResult<Arc<dyn Blobs>> {
 
 /// How much the host holds of an upload of this size.
 fn buffered_bytes(task: &Task, size: u64) -> u64 {
-    let part = if task.extension.grant.blobs.is_some() { PART_BYTES } else { 0 };
+    let part = if task.grant.blobs.is_some() { PART_BYTES } else { 0 };
     size.min((part + 2 * PIECE_BYTES) as u64)
 }
 

@@ -53,7 +53,7 @@ enum Source {
 pub(super) fn define_open(to: &mut Definitions<'_>) -> Result<()> {
     to.func_wrap("open", |mut store: Store<'_>, (path,): (String,)| {
         let prefix = format!("{path}@0x");
-        let devices = &store.state().task().extension.grant.devices;
+        let devices = &store.state().task().grant.devices;
         if !devices.iter().any(|device| device.target.starts_with(&prefix)) {
             let path = skep_api::excerpt(&path);
             let fix = format!("add one to `devices`, such as {path}@0x48");

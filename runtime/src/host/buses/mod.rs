@@ -57,7 +57,7 @@ struct Endpoint {
 
 impl Endpoint {
     fn find(task: &Task, name: &str) -> BusResult<Self> {
-        let devices = &task.extension.grant.devices;
+        let devices = &task.grant.devices;
         let Some(index) = devices.iter().position(|it| it.target == name && it.unit().is_some())
         else {
             let name = excerpt(name);
@@ -92,7 +92,7 @@ fn ask<T: 'static>(
 
 fn define(to: &mut Definitions<'_>) -> Result<()> {
     to.func_wrap("granted", |store: Store<'_>, (): ()| {
-        let devices = store.state().task().extension.grant.devices.iter().filter_map(|device| {
+        let devices = store.state().task().grant.devices.iter().filter_map(|device| {
             let kind = match device.unit()? {
                 Unit::I2c(_) => Kind::I2c,
                 Unit::Gpio(_) => Kind::Gpio,

@@ -283,7 +283,7 @@ impl Task {
         let kind = own.as_ref().map_or(ComponentKind::Other, |own| own.kind(is_interpreter));
         let own = own.filter(|_| kind != ComponentKind::Other);
         // As in a container, the task's first process counts too.
-        let max = self.extension.grant.pids.map_or(CHILDREN_MAX, |pids| pids.saturating_sub(1));
+        let max = self.grant.pids.map_or(CHILDREN_MAX, |pids| pids.saturating_sub(1));
         let (killed, places) = (self.stops.killed.clone(), Places::new(max));
         self.family.origin.get_or_init(|| Origin { engines, own, kind, killed, places });
     }

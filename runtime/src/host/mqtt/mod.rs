@@ -123,7 +123,7 @@ fn open(
 
 /// Warns once if it does not.
 fn keeps_client_id(task: &Task, address: &Address) -> bool {
-    let is_alone = task.extension.grant.is_only_publisher;
+    let is_alone = task.grant.is_only_publisher;
     if !is_alone && !task.has_client_id_notice.swap(true, Ordering::Relaxed) {
         let line = format!(
             "warning: the client ID for {} gets a random suffix, because other tasks may use it \

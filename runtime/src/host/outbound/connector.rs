@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use rustls::pki_types::CertificateDer;
-use skep_api::{ConnectionSettings, Error, ErrorKind, Result};
+use skep_api::{Error, ErrorKind, Result};
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 use url::Url;
@@ -21,8 +21,8 @@ pub struct ServerConnector {
 }
 
 impl ServerConnector {
-    pub fn new(plan: &Plan, settings: &[ConnectionSettings], subject: &'static str) -> Self {
-        let destinations = Destinations::new(settings, &plan.files);
+    pub fn new(plan: &Plan, subject: &'static str) -> Self {
+        let destinations = Destinations::new(&plan.grant.connections, &plan.files);
         Self { network: plan.network.clone(), destinations, subject }
     }
 

@@ -37,7 +37,7 @@ impl Scope {
         extension: &PlanExtension,
     ) -> Result<Vec<Arc<Self>>> {
         let mounts = Vec::from_iter(plan.dirs.iter().map(|dir| dir.path.as_str()));
-        let visibility = Visibility::new(app, &plan.files, &mounts, &plan.grant.env, extension)?;
+        let visibility = Visibility::new(app, &plan.files, &mounts, &plan.grant, extension)?;
         let service = Variables { env: &plan.grant.env, files: &plan.files };
         let mut templates = Templates { app, service, bytes: 0 };
         let scopes = app.components.iter().enumerate().map(|(index, component)| {

@@ -22,7 +22,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{App, Result};
+use skep_api::{App, Grant, Result};
 
 use crate::host::variables::file_name;
 use crate::{PlanExtension, PlanFile};
@@ -42,7 +42,7 @@ pub(super) struct Visibility<'a> {
     app: &'a App,
     files: &'a [PlanFile],
     mounts: &'a [&'a str],
-    env: &'a [(String, String)],
+    grant: &'a Grant,
     extension: &'a PlanExtension,
     readers: BTreeMap<String, BTreeSet<usize>>,
 }
@@ -53,18 +53,18 @@ impl<'a> Visibility<'a> {
         app: &'a App,
         files: &'a [PlanFile],
         mounts: &'a [&'a str],
-        env: &'a [(String, String)],
+        grant: &'a Grant,
         extension: &'a PlanExtension,
     ) -> Result<Self> {
         let paths: Vec<_> =
             files.iter().map(|file| file.path.as_str()).chain(mounts.iter().copied()).collect();
-        extension.grant.exposed_files.iter().try_for_each(|entry| entry.check(app, &paths))?;
-        Ok(Self { app, files, mounts, env, extension, readers: app.variable_readers() })
+        grant.exposed_files.iter().try_for_each(|entry| entry.check(app, &paths))?;
+        Ok(Self { app, files, mounts, grant, extension, readers: app.variable_readers() })
     }
 
     pub(super) fn hidden_from(&self, index: usize) -> Hidden {
         let component = &self.app.components[index];
-        let entries = self.extension.grant.exposed_files.iter();
+        let entries = self.grant.exposed_files.iter();
         let exposed: BTreeSet<_> = entries
             .filter(|entry| entry.component == component.id)
             .map(|entry| entry.path.as_deref())
@@ -74,7 +74,7 @@ impl<'a> Visibility<'a> {
         let files = files.filter(|(_, (file, is_permitted))| {
             !(exposed.contains(&Some(file.path.as_str())) || (sees_files && *is_permitted))
         });
-        let env = self.env.iter().map(|(name, _)| name).filter(|name| {
+        let env = self.grant.env.iter().map(|(name, _)| name).filter(|name| {
             self.reads(index, name) == Some(false) && !component.environment.contains_key(*name)
         });
         let mounts =
@@ -90,12 +90,12 @@ impl<'a> Visibility<'a> {
     /// For each file, whether the app's variables permit the component to see it.
     fn permitted_files(&self, component: usize) -> Vec<bool> {
         let templates = &self.extension.template_inputs;
-        let token = self.extension.grant.llm.as_ref().and_then(|llm| llm.token_path.as_ref());
+        let token = self.grant.llm.as_ref().and_then(|llm| llm.token_path.as_ref());
         let reads_file = |file: usize| {
             let file = self.files.get(file)?;
             self.reads(component, file_name(file)).or((token == Some(&file.path)).then_some(false))
         };
-        let reads_env = |entry: usize| self.reads(component, &self.env.get(entry)?.0);
+        let reads_env = |entry: usize| self.reads(component, &self.grant.env.get(entry)?.0);
         let mut reads_through_template = BTreeMap::new();
         for (template, inputs) in templates {
             let Some(reads) = reads_file(*template) else { continue };
@@ -169,17 +169,18 @@ mod tests {
             PATHS.map(|path| PlanFile { path: path.into(), mode: 0o444, data: data.clone() });
         let names = ["SPIN_VARIABLE_URL", "URL", "MODE"];
         let env = names.map(|name| (name.to_owned(), String::new()));
-        let mut extension = PlanExtension::default();
-        extension.grant.exposed_files = FileExposure::parse_list(option)?;
-        extension.template_inputs = [
+        let exposed_files = FileExposure::parse_list(option)?;
+        let grant = Grant { env: env.into(), exposed_files, ..Grant::default() };
+        let template_inputs = [
             (3, TemplateInputs { files: [4].into(), env: [2].into() }),
             (5, TemplateInputs { files: [0].into(), env: [].into() }),
             (6, TemplateInputs { files: [7].into(), env: [0].into() }),
         ]
         .into();
+        let extension = PlanExtension { template_inputs, ..Default::default() };
         let mounts = ["/data", "/tmp"];
         let hidden =
-            Visibility::new(&app(), &files, &mounts, &env, &extension)?.hidden_from(component);
+            Visibility::new(&app(), &files, &mounts, &grant, &extension)?.hidden_from(component);
         let paths = PATHS.iter().enumerate().filter(|(index, _)| !hidden.files.contains(index));
         let names = names.into_iter().filter(|name| !hidden.env.contains(*name));
         let mounts = mounts.into_iter().filter(|path| !hidden.mounts.contains(*path));

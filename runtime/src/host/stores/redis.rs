@@ -40,7 +40,7 @@ struct RedisStore {
 /// The task's stores, with those that its grant places in Redis served from there.
 pub(in crate::host) fn with_redis(task: &Task) -> Option<Arc<dyn Stores>> {
     let others = task.extension.stores.clone()?;
-    let declared = task.extension.grant.stores.iter();
+    let declared = task.grant.stores.iter();
     let in_redis = declared
         .filter_map(|(label, spec)| Some((label, spec.redis.as_ref()?)))
         .map(|(label, server)| (label.clone(), Arc::new(RedisStore::new(task, server))))

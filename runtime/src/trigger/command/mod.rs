@@ -158,7 +158,7 @@ async fn run(command: &Export, task: &Arc<Task>, instantiations: &Durations) -> 
     let mut store = store(command.engine(), task);
     // Declared after the store, so that it is dropped first.
     let _bodies = store.state().client.bodies.settle_on_drop();
-    if let Some(call) = &task.extension.grant.invoke {
+    if let Some(call) = &task.grant.invoke {
         return Box::pin(invoke::run(command, &mut store, task, call)).await;
     }
     if let Some((modules, linked)) =

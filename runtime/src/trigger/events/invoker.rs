@@ -116,7 +116,7 @@ impl Invoker {
     /// The time limit starts once the instance exists, so that an event does not fail for waiting.
     async fn handle(&self, target: &Target, event: &Event, name: &str) -> Result<(), String> {
         let mut instance = instantiate(target).await?;
-        let limit = self.task.extension.grant.event_timeout;
+        let limit = self.task.grant.event_timeout;
         let patience = if self.kind == TriggerKind::Cron { CRON_STUCK_AFTER } else { STUCK_AFTER };
         let report = || {
             let hint = if limit.is_none() { "; `event_timeout` sets a limit" } else { "" };

@@ -94,7 +94,7 @@ impl Trigger for EventTrigger {
         invoked: &[usize],
     ) -> Result<Arc<dyn Running>, Error> {
         let name = self.0.name();
-        let grant = task.extension.grant.triggers.as_deref().ok_or_else(|| {
+        let grant = task.grant.triggers.as_deref().ok_or_else(|| {
             Error::invalid(format!(
                 "the managers do not know of the image's `{name}` trigger: update the service \
                  while a manager can get its image"

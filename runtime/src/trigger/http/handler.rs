@@ -168,7 +168,7 @@ impl Handler {
             engines,
             shares_instances: routes.targets().iter().any(Target::is_shared),
             routes,
-            static_files: Mapped::new(&task.extension.grant.static_files, &task.tree),
+            static_files: Mapped::new(&task.grant.static_files, &task.tree),
             stops: task.stops.clone(),
             task,
             open: TaskTracker::new(),
@@ -404,7 +404,7 @@ impl Handler {
         peer: SocketAddr,
     ) -> (BoxedRequest, Routed<'_>, Option<Answered>, bool) {
         let (mut parts, body) = (*request).into_parts();
-        let is_edited = self.task.extension.grant.is_edited;
+        let is_edited = self.task.grant.is_edited;
         if is_edited && let Some(response) = preview::respond(&parts, &self.task) {
             *request = Request::from_parts(parts, body);
             return (request, Routed::Response(Box::new(response)), None, false);

@@ -1,9 +1,6 @@
 //! The leader's shell, as in `manager/src/control/stores/`.
 
-use skep_api::{
-    Assignments, AssignmentsKind, Id, Item, ItemDecoder, Node, NodeState, Result, StoreHome,
-    StoreRecord, StoreTable,
-};
+use skep_api::{AssignmentItem, Id, Node, NodeState, Result, StoreHome, StoreRecord, StoreTable};
 use skep_data_core::placement::{Source, Step};
 use skep_manager_core::{
     Change, Object, ReportOutcome, StoreCopy, StoreName, StorePlan, StoreReport, View, assignments,
@@ -204,10 +201,8 @@ impl Sim {
 }
 
 fn table(view: &View, node: Id<Node>) -> StoreTable {
-    let set = assignments(view, node).into_values().collect();
-    let message = Assignments { kind: AssignmentsKind::Complete, set, remove: Vec::new() };
-    let table = ItemDecoder::default().read(message).set.into_iter().find_map(|item| match item {
-        Item::Stores(table) => Some(std::sync::Arc::unwrap_or_clone(table)),
+    let table = assignments(view, node).into_values().find_map(|item| match item {
+        AssignmentItem::Stores(table) => Some(std::sync::Arc::unwrap_or_clone(table)),
         _ => None,
     });
     table.unwrap_or_default()

@@ -1,7 +1,7 @@
 //! A secret is sent only to nodes with a live task that references it, or with the version that
 //! an owned slot may return to.
 
-use skep_api::{AssignmentItem, Id, Node, RouteCertificate, Task, TaskState};
+use skep_api::{AssignmentItem, Id, Node, Task, TaskState};
 use skep_manager_core::View;
 
 use super::Checked;
@@ -12,10 +12,6 @@ pub(super) fn sent(view: &View, node: Id<Node>, message: &Message) -> Checked {
     let Message::Assign(_, _, assignments) = message else { return Ok(()) };
     for item in &assignments.set {
         let AssignmentItem::Secret(secret, _) = item else { continue };
-        // Every node gets the routes' certificates.
-        if (0..RouteCertificate::SHARDS).any(|shard| RouteCertificate::shard_id(shard) == *secret) {
-            continue;
-        }
         if view.secret(*secret).is_some_and(is_password_file) {
             continue;
         }

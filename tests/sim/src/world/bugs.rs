@@ -1,6 +1,6 @@
 //! Where a [`ShellBug`] alters what the leader writes or sends.
 
-use skep_api::{AssignmentItem, ServiceRoutes};
+use skep_api::AssignmentItem;
 use skep_manager_core::{Change, Object, View};
 
 use crate::features::ShellBug;
@@ -20,14 +20,10 @@ pub(super) fn in_decision(bug: Option<ShellBug>, view: &View, changes: &mut [Cha
     }
 }
 
-pub(super) fn in_message(bug: Option<ShellBug>, view: &View, message: &mut Message) {
+pub(super) fn in_message(bug: Option<ShellBug>, message: &mut Message) {
     if bug == Some(ShellBug::NoRoutes)
         && let Message::Assign(_, _, assignments) = message
     {
-        let is_routes = |item: &AssignmentItem| {
-            let mut ids = view.services().map(|service| ServiceRoutes::id(service.id));
-            matches!(item, AssignmentItem::Config(id, _) if ids.any(|routes| routes == *id))
-        };
-        assignments.set.retain(|item| !is_routes(item));
+        assignments.set.retain(|item| !matches!(item, AssignmentItem::Routes(_)));
     }
 }

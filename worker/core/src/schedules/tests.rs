@@ -1,9 +1,7 @@
 //! A node with one job, whose sandboxes do at once what they are told.
 
-use std::sync::Arc;
-
 use skep_api::{
-    Assignment, Assignments, AssignmentsKind, Grant, GrantExtension, Item, RestartPolicy, Schedule,
+    Assignment, AssignmentItem, Assignments, AssignmentsKind, Grant, RestartPolicy, Schedule,
     ScheduleGrant, TaskState, TaskStatus,
 };
 
@@ -48,7 +46,7 @@ struct Device {
 impl Device {
     fn assign(&mut self, schedule: &str, is_forced: bool) {
         let id = Id::from_u128(self.seen.len() as u128 + 1);
-        let task = Assignment {
+        let mut task = Assignment {
             task: id,
             service: Id::from_u128(9),
             name: "read".to_owned(),
@@ -64,10 +62,9 @@ impl Device {
         let mut grant =
             ScheduleGrant::new(Schedule::parse(schedule).unwrap(), Time::from_secs(START));
         grant.is_forced = is_forced;
-        let extension = GrantExtension { schedule: Some(Box::new(grant)), ..Default::default() };
+        task.grant.schedule = Some(Box::new(grant));
         self.seen.insert(id, Observed::new(&task));
-        let set = [Item::Task(Box::new(task)), Item::Grant(id, Arc::new(extension))];
-        let set = set.map(|item| item.encode()).into();
+        let set = vec![AssignmentItem::Task(Box::new(task))];
         self.wanted.apply(Assignments { kind: AssignmentsKind::Incremental, set, remove: vec![] });
     }
 

@@ -36,7 +36,7 @@ pub struct Kept {
     pub heard_at: Time,
     /// When this was written.
     pub stored_at: Time,
-    /// Tasks with their newest status, names, ports, configs, and offline secrets.
+    /// The items, with each task's newest status, and only the offline secrets.
     pub items: Vec<AssignmentItem>,
 }
 
@@ -88,11 +88,19 @@ impl WantedSet {
         items.extend(tasks.into_iter().map(|task| AssignmentItem::Task(Box::new(task))));
         let secrets = self.secrets.iter().filter(|(id, _)| offline.contains(id));
         items.extend(secrets.map(|(id, data)| AssignmentItem::Secret(*id, data.clone())));
-        let encoded = self.decoder.encoded(..);
-        items.extend(encoded.filter(|item| matches!(item, AssignmentItem::Config(..))).cloned());
+        items.extend(
+            self.configs.iter().map(|(id, data)| AssignmentItem::Config(*id, data.clone())),
+        );
         items.extend(self.names.values().cloned().map(AssignmentItem::Names));
         items.extend(self.ports.values().cloned().map(AssignmentItem::Port));
         items.extend(self.peers.values().copied().map(AssignmentItem::Peer));
+        items.extend(
+            (self.node != Default::default()).then(|| AssignmentItem::Node(self.node.clone())),
+        );
+        items.extend(self.routes.values().cloned().map(AssignmentItem::Routes));
+        items.extend(self.backends.values().cloned().map(AssignmentItem::Backend));
+        items.extend(self.stores.clone().map(AssignmentItem::Stores));
+        items.extend(self.tombstones.clone().map(AssignmentItem::Tombstones));
         Kept { heard_at, stored_at: now, items }
     }
 

@@ -10,7 +10,7 @@ use super::WantedSet;
 impl WantedSet {
     /// The services that tasks reach only on their own node.
     pub fn local_services(&self) -> BTreeSet<Id<Service>> {
-        self.node.as_ref().map(|node| node.local_services.clone()).unwrap_or_default()
+        self.node.local_services.clone()
     }
 
     /// The names of a network, as the tasks of `node` see them.

@@ -18,8 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_api::{
-    Assignment, AssignmentItem, CollectMap, GrantExtension, Id, Node, OrderBy, Service, Slot,
-    SlotGrant, Task, TaskState, TaskStatus, Time, Verdict,
+    Assignment, AssignmentItem, CollectMap, Grant, Id, Node, OrderBy, Service, Slot, SlotGrant,
+    Task, TaskState, TaskStatus, Time, TriggerGrant, Verdict,
 };
 
 use self::choice::{Choice, Member};
@@ -111,7 +111,12 @@ impl WantedSet {
     }
 
     fn slot_grant(&self, task: Id<Task>) -> Option<&SlotGrant> {
-        self.grants.get(&task)?.slot.as_deref()
+        self.task(task)?.grant.slot.as_deref()
+    }
+
+    /// The grant that managers sent for a task, or for the original of a stand-in.
+    pub fn assigned_grant(&self, id: Id<Task>) -> Option<&Grant> {
+        Some(&self.task(self.original_of(id).unwrap_or(id))?.grant)
     }
 
     /// The task that `id` stands in for, if it is a stand-in.
@@ -129,7 +134,7 @@ impl WantedSet {
     }
 
     fn slot_of(&self, id: Id<Task>) -> Option<&OwnedSlot> {
-        let grant = self.slot_grant(self.original_of(id).unwrap_or(id))?;
+        let grant = self.assigned_grant(id)?.slot.as_ref()?;
         self.slots.all.get(&(self.task(id)?.service, grant.number))
     }
 
@@ -247,6 +252,9 @@ impl WantedSet {
             kill: None,
             ..original.clone()
         };
+        // Only the managers' tasks are members of the slot, report requests and perform cron runs.
+        (task.grant.slot, task.grant.reports_requests) = (None, false);
+        task.grant.triggers.iter_mut().for_each(|triggers| triggers.cron_runs.clear());
         // The original's addresses may be another task's by now, but the service's never are.
         for network in &mut task.grant.networks {
             let mut services = self.names(network.id).into_iter().flat_map(|it| &it.services);
@@ -256,23 +264,19 @@ impl WantedSet {
         task
     }
 
-    /// Gives the chosen task its slot's MQTT session, and keeps a stand-in from repeating cron runs.
-    pub(super) fn adapt_extension(&self, id: Id<Task>, extension: &mut GrantExtension) {
-        let chosen = self.slot_of(id).filter(|slot| slot.chosen.map(Choice::id) == Some(id));
-        let Some(slot) = chosen else { return };
-        let is_stand_in = self.original_of(id).is_some();
-        extension.reports_requests &= !is_stand_in;
-        let (Some(triggers), Some(grant)) = (&mut extension.triggers, &extension.slot) else {
-            return;
-        };
-        if slot.active.keys().all(|other| *other == id) {
+    /// The grant of a task's triggers, in which the chosen task has its slot's MQTT session.
+    pub fn triggers(&self, id: Id<Task>) -> Option<Box<TriggerGrant>> {
+        let mut triggers = self.task(id)?.grant.triggers.clone()?;
+        if let Some(slot) = self.slot_of(id)
+            && slot.chosen.map(Choice::id) == Some(id)
+            && slot.active.keys().all(|other| *other == id)
+            && let Some(grant) = &self.assigned_grant(id)?.slot
+        {
             let node = self.slots.node.filter(|_| grant.number == 0);
             triggers.session =
                 Some(node.map_or(Slot::Number(grant.number), Slot::Node).to_string());
         }
-        if is_stand_in {
-            triggers.cron_runs.clear();
-        }
+        Some(triggers)
     }
 
     /// Takes the stand-ins out of cached items. The cache lists them as to be removed.

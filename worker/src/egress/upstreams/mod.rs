@@ -15,9 +15,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use skep_api::{
-    Destination, Grant, GrantExtension, Id, SecretBytes, Task, TaskState, UpstreamGrant,
-};
+use skep_api::{Destination, Grant, Id, SecretBytes, Task, TaskState, UpstreamGrant};
 use skep_runtime::{
     Connection, Inbox, Listener, Network, NetworkError, Output, OutputStream, Pipe, Plan, Server,
     ServerConnector, upstream_addresses,
@@ -86,18 +84,17 @@ impl NodeEgress {
         self: &Arc<Self>,
         plan: Plan,
         task: Id<Task>,
-        granted: &GrantExtension,
         wanted: &WantedSet,
     ) -> Plan {
-        let limit = match granted.tenant {
+        let limit = match plan.grant.tenant {
             Some(_) => TENANT_CONNECTIONS_MAX,
-            None if granted.upstreams.is_empty() => return plan,
+            None if plan.grant.upstreams.is_empty() => return plan,
             None => CONNECTIONS_MAX,
         };
         let anywhere = Grant { egress: vec![Destination::ANYWHERE], ..Grant::default() };
         let upstreams = Arc::new(TaskUpstreams {
             task,
-            connector: ServerConnector::new(&plan, &granted.connections, "its server"),
+            connector: ServerConnector::new(&plan, "its server"),
             exit: self.fixed_exit(task, &anywhere),
             entries: Mutex::default(),
         });
@@ -114,7 +111,7 @@ impl NodeEgress {
 impl TaskUpstreams {
     fn update(&self, wanted: &WantedSet) {
         let mut entries = self.entries.lock();
-        // A task that stops loses its extension and its secrets, but may finish its work.
+        // A task that stops loses its upstreams and its secrets, but may finish its work.
         if !entries.is_empty()
             && wanted.task(self.task).is_none_or(|it| it.desired > TaskState::Running)
         {

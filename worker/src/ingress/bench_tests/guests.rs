@@ -55,6 +55,6 @@ impl Guests {
         let (files, dirs, output) = (Vec::new(), Vec::new(), Arc::<Said>::default());
         let grant = Grant { args, ..Grant::default() };
         let plan = Plan { grant, files, dirs, network, output: output.clone(), tracer: None };
-        (self.runtime.start(&component, plan).expect("starts"), output)
+        (self.runtime.start(&component, plan, Default::default()).expect("starts"), output)
     }
 }

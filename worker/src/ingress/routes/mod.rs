@@ -86,11 +86,11 @@ impl Routes {
     /// Applies the assignments. Returns whether any route changed.
     pub(super) fn update(&mut self, wanted: &WantedSet) -> bool {
         self.router.certificates.update(wanted);
-        let are_hosts_changed = wanted.node_extension().is_ok_and(|extension| {
-            let domain = extension.tenant_domain;
-            let before = std::mem::replace(&mut *self.router.tenant_domain.write(), domain.clone());
-            self.router.web_ui.set_host(&extension.web_ui_host) || before != domain
-        });
+        let settings = wanted.node_settings();
+        let domain = &settings.tenant_domain;
+        let before = std::mem::replace(&mut *self.router.tenant_domain.write(), domain.clone());
+        let are_hosts_changed =
+            self.router.web_ui.set_host(&settings.web_ui_host) || before != *domain;
         let is_changed = |item: &&Arc<ServiceRoutes>| {
             let known = self.services.get(&item.service);
             known.is_none_or(|known| {

@@ -3,8 +3,8 @@
 use http_body_util::BodyExt;
 use hyper::Request;
 use skep_api::{
-    AssignmentItem, AssignmentKey, Assignments, AssignmentsKind, CertificateSource, Item,
-    NodeExtension, RouteCertificate, SecretBytes, Time,
+    AssignmentItem, AssignmentKey, Assignments, AssignmentsKind, CertificateSource, NodeSettings,
+    RouteCertificate, SecretBytes, Time,
 };
 
 use super::tests::{Site, routes, tasks};
@@ -143,11 +143,11 @@ async fn an_offline_node_remembers_which_hosts_need_https() {
         certificate.pem.0 = "a key".to_owned();
         certificate
     };
-    let all = Item::certificates([
+    let all = AssignmentItem::certificates([
         certificate("a.test", CertificateSource::Acme(String::new())),
         certificate("b.test", CertificateSource::Local),
     ]);
-    let mut set = Vec::from_iter(all.into_iter().map(Item::encode));
+    let mut set = all;
     set.extend([routes(1, "a.test,b.test,unknown.test"), tasks(1, &[1])]);
     let (mut online, now) = (WantedSet::default(), Time::default());
     online.apply(Assignments { kind: AssignmentsKind::Complete, set, remove: Vec::new() });
@@ -173,7 +173,10 @@ async fn passwords_follow_their_secret_and_no_request_passes_without_it() {
         let mut item = ServiceRoutes::new(Id::from_u128(1), RouteSpec::parse_list(label).unwrap());
         item.password_files.insert("users".to_owned(), Id::from_u128(id));
         let file = SecretBytes::new(format!("ann:{{SHA}}{hash}").into_bytes());
-        vec![item.to_item(), AssignmentItem::Secret(Id::from_u128(id), file)]
+        vec![
+            AssignmentItem::Routes(Arc::new(item)),
+            AssignmentItem::Secret(Id::from_u128(id), file),
+        ]
     };
     let [secret, changed] = [SECRET, CHANGED].map(|header| format!("GET a.test/\n{header}"));
     let mut site = Site::new(&[("web", label)]);
@@ -265,8 +268,8 @@ async fn a_cookie_keeps_a_client_on_its_service_and_task_until_that_ends() {
 #[tokio::test]
 async fn every_unused_address_under_the_tenant_domain_gets_the_same_page() {
     let mut site = Site::new(&[("web", "ann.demo.test/app")]);
-    let extension = NodeExtension { tenant_domain: "demo.test".to_owned(), ..Default::default() };
-    assert!(site.assign(Vec::from_iter(extension.to_item()), Vec::new()));
+    let settings = NodeSettings { tenant_domain: "demo.test".to_owned(), ..Default::default() };
+    assert!(site.assign(vec![AssignmentItem::Node(Arc::new(settings))], Vec::new()));
     let page = send(&site, "GET ann.demo.test/").await;
     assert!(page.starts_with("404\n") && page.contains("may have expired"), "{page}");
     assert_eq!(send(&site, "GET x.bob.demo.test/app").await, page);

@@ -18,11 +18,13 @@ pub(super) struct Site {
 }
 
 pub(super) fn tasks(service: u128, tasks: &[u128]) -> AssignmentItem {
-    RouteBackend::from(PortRoute { service: Id::from_u128(service), ..route(0, tasks) }).to_item()
+    let port = PortRoute { service: Id::from_u128(service), ..route(0, tasks) };
+    AssignmentItem::Backend(Arc::new(port.into()))
 }
 
 pub(super) fn routes(service: u128, label: &str) -> AssignmentItem {
-    ServiceRoutes::new(Id::from_u128(service), RouteSpec::parse_list(label).unwrap()).to_item()
+    let routes = RouteSpec::parse_list(label).unwrap();
+    AssignmentItem::Routes(Arc::new(ServiceRoutes::new(Id::from_u128(service), routes)))
 }
 
 /// The body of a 200, or else the status.
@@ -108,7 +110,7 @@ async fn weights_share_requests_among_services_with_tasks() {
     assert_eq!(site.share_of("main").await, 100);
     let mut asleep = RouteBackend::from(PortRoute { service: Id::from_u128(3), ..route(0, &[]) });
     asleep.scales_to_zero = true;
-    site.assign(vec![asleep.to_item()], Vec::new());
+    site.assign(vec![AssignmentItem::Backend(Arc::new(asleep))], Vec::new());
     assert!((89..=91).contains(&site.share_of("main").await), "requests must wake the canary");
     site.assign(vec![routes(2, &off), routes(3, &off)], Vec::new());
     assert_eq!(site.share_of("503").await, 100);
@@ -151,7 +153,7 @@ async fn a_waiting_request_is_judged_by_a_protection_that_arrives_with_its_task(
     ] {
         let mut site = Site::new(&[("web", open)]);
         let patient = PortRoute { wait: std::time::Duration::from_secs(60), ..route(0, &[]) };
-        site.assign(vec![RouteBackend::from(patient).to_item()], Vec::new());
+        site.assign(vec![AssignmentItem::Backend(Arc::new(patient.into()))], Vec::new());
         let router = site.world.publisher.router();
         let (response, _) = tokio::join!(biased; put(&router, "a.test/app/x", "sent"), async {
             site.assign(vec![routes(1, &label), tasks(1, &[1])], Vec::new())

@@ -96,7 +96,10 @@ fn every_kind() -> Vec<AssignmentItem> {
         AssignmentItem::Backend(Arc::new(port().into())),
         AssignmentItem::Stores(Arc::<StoreTable>::default()),
         AssignmentItem::Tombstones(Arc::new(Tombstones(vec![tombstone]))),
-        AssignmentItem::Certificates(63, [RouteCertificate { host, pem, ..Default::default() }].into()),
+        AssignmentItem::Certificates(
+            63,
+            [RouteCertificate { host, pem, ..Default::default() }].into(),
+        ),
     ]
 }
 
@@ -165,7 +168,8 @@ fn an_earlier_cache_never_grants_more_than_it_did() {
 #[test]
 fn an_ended_job_is_excluded_from_an_earlier_cache() {
     let root = tempfile::tempdir().unwrap();
-    let (mut cache, [ended, other]) = (cache(root.path()), [1, 2].map(|id| task(id, Grant::default())));
+    let (mut cache, [ended, other]) =
+        (cache(root.path()), [1, 2].map(|id| task(id, Grant::default())));
     write_earlier(&cache, &[ended, other.clone(), config(NODE_ID, LAYERS)], &[]);
     cache.exclude(&[Id::from_u128(1)].into()).unwrap();
     assert_eq!(read(&mut cache), [other, AssignmentItem::Node(Arc::default())]);

@@ -14,7 +14,7 @@ use std::{fs, io};
 use cap_std::fs::Dir;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use skep_api::{Assignment, DirSource, Error, GrantExtension, Id, Service, StorageGrant};
+use skep_api::{Assignment, DirSource, Error, Id, Service};
 use skep_runtime::{ImageListing, follow_image, list_image};
 
 use super::{DATA, Volumes, anonymous_name, io_error, write_metadata};
@@ -71,12 +71,12 @@ impl Volumes {
     }
 
     /// Applies the module's table. Blocks.
-    pub(crate) fn keeper(&self, task: &Assignment, granted: &GrantExtension) -> Option<Keeper> {
-        if granted.labels.contains_key(skep_api::standalone::LABEL) {
+    pub(crate) fn keeper(&self, task: &Assignment) -> Option<Keeper> {
+        if task.grant.labels.contains_key(skep_api::standalone::LABEL) {
             return Some(Keeper(format!("{STANDALONE}{}", task.service)))
-                .filter(|_| !granted.is_attached);
+                .filter(|_| !task.grant.is_attached);
         }
-        let is_kept = !granted.is_attached
+        let is_kept = !task.grant.is_attached
             && !task.grant.stack.is_empty()
             && self.0.state.lock().keeps_files_of_stacks;
         let (slot, _) = task.name.rsplit_once('.').filter(|_| is_kept)?;
@@ -84,19 +84,14 @@ impl Volumes {
     }
 
     /// Replaces each anonymous volume in the task's grant with the one of its keeper, by name. Blocks.
-    pub(crate) fn inherit(
-        &self,
-        task: &mut Assignment,
-        keeper: &Keeper,
-        grant: &StorageGrant,
-    ) -> Result<(), Error> {
+    pub(crate) fn inherit(&self, task: &mut Assignment, keeper: &Keeper) -> Result<(), Error> {
         for dir in task.grant.dirs.iter_mut().filter(|it| it.source == DirSource::Anonymous) {
             let mount = KeptMount { keeper: keeper.clone(), target: dir.path.clone() };
             let name = match self.kept_for(&mount) {
                 Some(name) => name,
                 None => {
                     let name = anonymous_name(task.task, &dir.path);
-                    self.claim_one(&name, Some(task.task), grant)?;
+                    self.claim_one(&name, Some(task.task), &task.grant.storage)?;
                     self.keep(&name, mount).map_err(io_error("keep", &name))?;
                     name
                 }
@@ -205,18 +200,18 @@ mod tests {
     async fn on_the_node_of_up_the_tasks_of_one_slot_share_their_files() {
         let root = tempfile::tempdir().unwrap();
         let volumes = Volumes::open(root.path(), NO_RESERVE).unwrap();
-        let mut granted = GrantExtension::default();
-        assert_eq!(volumes.keeper(&task(1, "s_web.1", "s"), &granted), None);
+        assert_eq!(volumes.keeper(&task(1, "s_web.1", "s")), None);
         let volumes = volumes.keeping_files_of_stacks(true);
         let [first, next, other] =
             [(1, "s_web.1"), (2, "s_web.1"), (3, "s_web.2")].map(|(id, slot)| {
-                let keeper = volumes.keeper(&task(id, slot, "s"), &granted);
+                let keeper = volumes.keeper(&task(id, slot, "s"));
                 volumes.layer(Id::from_u128(id), keeper, Bytes::mib(1), None).unwrap()
             });
         assert!(std::sync::Arc::ptr_eq(&first, &next) && !std::sync::Arc::ptr_eq(&first, &other));
-        assert_eq!(volumes.keeper(&task(4, "job.0", ""), &granted), None);
-        granted.is_attached = true;
-        assert_eq!(volumes.keeper(&task(5, "s_web.1", "s"), &granted), None);
+        assert_eq!(volumes.keeper(&task(4, "job.0", "")), None);
+        let mut attached = task(5, "s_web.1", "s");
+        attached.grant.is_attached = true;
+        assert_eq!(volumes.keeper(&attached), None);
     }
 
     #[tokio::test]
@@ -234,10 +229,10 @@ mod tests {
         let refusal = volumes.remove("first").await.unwrap_err().to_string();
         assert!(refusal.contains("`skep rm 0000000000000000000000007`"), "{refusal}");
 
-        let (mut next, mut granted) = (task(2, "app.1", ""), GrantExtension::default());
-        granted.labels.insert(skep_api::standalone::LABEL.into(), "keep".into());
-        let keeper = volumes.keeper(&next, &granted).unwrap();
-        volumes.inherit(&mut next, &keeper, &granted.storage).unwrap();
+        let mut next = task(2, "app.1", "");
+        next.grant.labels.insert(skep_api::standalone::LABEL.into(), "keep".into());
+        let keeper = volumes.keeper(&next).unwrap();
+        volumes.inherit(&mut next, &keeper).unwrap();
         assert_eq!(next.grant.dirs[0].source, DirSource::Volume("first".into()));
 
         let image = tempfile::tempdir().unwrap();

@@ -9,7 +9,7 @@ use hyper::header::HOST;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use reqwest::{Body, Request, Response, Url};
-use skep_api::{Error, ErrorKind, GrantExtension, Result};
+use skep_api::{Error, ErrorKind, Result};
 use skep_backup::SendRequest;
 use skep_runtime::{Plan, ServerConnector, Stream};
 use tokio::sync::Semaphore;
@@ -30,9 +30,9 @@ struct Client {
     kept: Mutex<Vec<(http1::SendRequest<Body>, String, Instant)>>,
 }
 
-pub(super) fn sender(plan: &Plan, grant: &GrantExtension) -> SendRequest {
+pub(super) fn sender(plan: &Plan) -> SendRequest {
     let client = Arc::new(Client {
-        connector: ServerConnector::new(plan, &grant.connections, "the bucket"),
+        connector: ServerConnector::new(plan, "the bucket"),
         connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
         kept: Mutex::default(),
     });

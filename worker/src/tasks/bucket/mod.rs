@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
-use skep_api::{Error, ErrorKind, FileSource, GrantExtension, Result, Time};
+use skep_api::{Error, ErrorKind, FileSource, Result, Time};
 use skep_backup::{Credentials, Location, ObjectWriter, Objects};
 use skep_runtime::{
     BlobChange, BlobInfo, BlobKey, BlobResult, BlobStream, BlobWriter, Blobs, Output, OutputStream,
@@ -54,12 +54,8 @@ struct Writer {
 }
 
 /// The bucket of a task, if its service names one. The server is not contacted.
-pub(super) fn open(
-    plan: &Plan,
-    grant: &GrantExtension,
-    set: &WantedSet,
-) -> Result<Option<Arc<dyn Blobs>>> {
-    let Some(option) = &grant.blobs else { return Ok(None) };
+pub(super) fn open(plan: &Plan, set: &WantedSet) -> Result<Option<Arc<dyn Blobs>>> {
+    let Some(option) = &plan.grant.blobs else { return Ok(None) };
     let path = &option.credentials_path;
     let secret = plan.grant.files.iter().find_map(|file| match file.source {
         FileSource::Secret(id) if file.path == *path => set.secret(id),
@@ -69,8 +65,7 @@ pub(super) fn open(
         || Error::internal(format!("the secret for `{path}` is missing from the assignment"));
     let credentials = Credentials::parse(secret.ok_or_else(missing)?.expose())?;
     let location = Location::parse(&option.bucket, &option.endpoint, &option.region)?;
-    let objects =
-        Objects::open(&location, &credentials, BlobKey::UPLOADS, client::sender(plan, grant))?;
+    let objects = Objects::open(&location, &credentials, BlobKey::UPLOADS, client::sender(plan))?;
     let kib = match plan.grant.limits.memory.0 {
         0 => BUFFERED_BYTES_MAX,
         limit => limit.min(BUFFERED_BYTES_MAX),

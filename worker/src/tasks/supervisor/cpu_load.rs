@@ -58,6 +58,6 @@ impl<E: Engine> Supervisor<E> {
     }
 
     fn cpu_target(&self, id: Id<Task>) -> Option<u64> {
-        self.wanted.extension(id).ok()?.autoscale_nano_cpus
+        self.wanted.task(id)?.grant.autoscale_nano_cpus
     }
 }

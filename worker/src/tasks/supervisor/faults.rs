@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skep_api::{GrantExtension, Id, Task, TaskState, Time};
+use skep_api::{Id, Task, TaskState, Time};
 use skep_wire::pb;
 use skep_worker_core::HealthState;
 
@@ -18,20 +18,16 @@ const REPORTED_MAX: usize = 1000;
 
 impl<E: Engine> Supervisor<E> {
     /// Applies what managers want to know about a task.
-    pub(super) fn follow_extension(
-        &mut self,
-        id: Id<Task>,
-        desired: TaskState,
-        extension: &GrantExtension,
-    ) {
-        // A task that stops loses its extension, and its counts may not be reported yet.
-        if extension.reports_requests {
+    pub(super) fn follow_grant(&mut self, id: Id<Task>) {
+        let Some(task) = self.wanted.task(id) else { return };
+        // A task that stops loses this flag, and its counts may not be reported yet.
+        if task.grant.reports_requests {
             self.parts.present.watch(id);
-        } else if desired <= TaskState::Running {
+        } else if task.desired <= TaskState::Running {
             self.parts.present.unwatch(id);
         }
         let member = self.parts.fabric.members(std::iter::once(id)).pop();
-        if member.is_some_and(|it| it.set_route_ports(&extension.route_ports)) {
+        if member.is_some_and(|it| it.set_route_ports(&task.grant.route_ports)) {
             self.sample_now();
         }
     }

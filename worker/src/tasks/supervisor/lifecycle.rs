@@ -4,10 +4,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{
-    Assignment, Error, GrantExtension, HealthGrant, Id, Task, TaskState, Verdict, WorkloadKind,
-};
-use skep_runtime::{Outcome, Output, Plan};
+use skep_api::{Assignment, Error, HealthGrant, Id, Task, TaskState, Verdict, WorkloadKind};
+use skep_runtime::{Outcome, Output, Plan, PlanExtension};
 use skep_worker_core::{Cause, Pressure, Run, shortened_grace};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -21,7 +19,7 @@ use crate::tasks::children::ShellCheck;
 use crate::tasks::engine::{Engine, Ready, Running};
 use crate::tasks::health::{self, Finding, Patient};
 use crate::tasks::streams::consoles::RunConsole;
-use crate::tasks::{external, plan};
+use crate::tasks::{bucket, external, plan};
 
 /// How often a stopping task is checked for open connections.
 const IDLE_CHECK_EVERY: Duration = Duration::from_millis(250);
@@ -50,8 +48,8 @@ impl<E: Engine> Supervisor<E> {
         entry.unchecked.clear();
         entry.unreachable_route = None;
         entry.set_notice(self.parts.publisher.notice_for(task));
-        if let Some(server) = self.wanted.extension(id).ok().and_then(|it| it.external) {
-            entry.seen.run = match external::prepare(self.parts.fabric.outside(), task, &server) {
+        if let Some(server) = &task.grant.external {
+            entry.seen.run = match external::prepare(self.parts.fabric.outside(), task, server) {
                 Ok(ready) => {
                     let disk = plan::Disk { dirs: Vec::new(), layer: None };
                     let (attachment, in_shell) = Default::default();
@@ -62,14 +60,13 @@ impl<E: Engine> Supervisor<E> {
             };
             return;
         }
-        let granted = plan::granted(task, &self.wanted);
-        if let Err(error) = self.parts.check_data(task, &granted) {
+        if let Err(error) = self.parts.check_data(task) {
             let (why, at) = (error.to_task_error(&self.parts.conditions), crate::clock::steady());
             entry.seen.run = Run::Refused { why, cause: Cause::Missing, at };
             return;
         }
         // A task that resumes has lost its user.
-        let awaits_user = granted.streams.is_some_and(|streams| streams.awaits_user)
+        let awaits_user = task.grant.streams.is_some_and(|streams| streams.awaits_user)
             && task.status.state < TaskState::Running;
         let (consoles, service) = (self.parts.present.consoles.clone(), task.service);
         let work = prepare(
@@ -78,7 +75,6 @@ impl<E: Engine> Supervisor<E> {
             self.preparing.clone(),
             task.clone(),
             files,
-            granted,
         );
         let sender = self.sender.clone();
         let (engine, image) = (self.parts.engine.clone(), task.grant.image.clone());
@@ -98,8 +94,8 @@ impl<E: Engine> Supervisor<E> {
     pub(super) fn start(&mut self, id: Id<Task>) {
         let verdict = self.tasks.get(&id).and_then(|entry| entry.seen.status.verdict());
         if let (Some(Verdict::Unconfirmed), Some(task)) = (verdict, self.wanted.task(id))
-            && let Some(slot) = self.wanted.extension(id).ok().and_then(|it| it.slot)
-            && let Err(error) = self.trials.begin(task, &slot)
+            && let Some(slot) = self.wanted.assigned_grant(id).and_then(|it| it.slot.as_ref())
+            && let Err(error) = self.trials.begin(task, slot)
         {
             return self.refuse_start(id, error);
         }
@@ -116,8 +112,7 @@ impl<E: Engine> Supervisor<E> {
         let Some(prepared) = entry.prepared.take() else { return };
         let Prepared { ready, files, disk, attachment, in_shell } = prepared;
         let (kind, tracer) = (ready.kind(), self.parts.tracer.as_ref());
-        let granted = self.wanted.extension(id).unwrap_or_default();
-        let opened = self.parts.serial_ports.claim(&granted.devices).and_then(|claims| {
+        let opened = self.parts.serial_ports.claim(&task.grant.devices).and_then(|claims| {
             let logged = || self.parts.logs.output(task, tracer);
             let output = attachment.as_ref().map_or_else(logged, |user| user.output(kind));
             Ok((claims, health_of(task, kind)?, output?))
@@ -129,27 +124,28 @@ impl<E: Engine> Supervisor<E> {
                 return self.parts.volumes.release(id);
             }
         };
-        let console = self.parts.console(task, &granted, &output);
+        let console = self.parts.console(task, &output);
         let output = console.as_ref().map_or(output, RunConsole::output);
-        let network = self.parts.join_network(task, &granted, &output);
+        let network = self.parts.join_network(task, &output);
         let member = network.member().clone();
         let (network, serial_ports) = claims.serve(network, &output);
-        let network = self.updates.serve(network, (id, entry.runs + 1), &granted, &output);
+        let network = self.updates.serve(network, (id, entry.runs + 1), &task.grant, &output);
         let telemetry = tracer.map(|tracer| tracer.guest_telemetry(task));
         let tracer = tracer.map(|tracer| Arc::new(tracer.task(task)) as _);
         let (plan::Files { files, template_inputs }, plan::Disk { dirs, layer }) = (files, disk);
         let mut grant = super::schedules::grant(&self.schedules, task);
-        grant.open_stdin &= !granted.streams.is_some_and(|streams| streams.has_input);
+        grant.open_stdin &= !task.grant.streams.is_some_and(|streams| streams.has_input);
+        (grant.hostname, grant.triggers) = (plan::hostname(task), self.wanted.triggers(id));
         let plan = Plan { grant, files, dirs, network, output, tracer };
-        let plan = self.parts.fabric.outside().with_upstreams(plan, id, &granted, &self.wanted);
-        let extension =
-            plan::extension(task, &self.wanted, &plan, template_inputs).map(|mut extension| {
-                (extension.telemetry, extension.layer) = (telemetry, layer);
-                let attached = attachment.as_ref().map(|user| user.console());
-                extension.console = console.as_ref().and_then(|it| it.console(kind)).or(attached);
-                extension.entry_script = in_shell.entry_script;
-                self.parts.stores.grant(task, &plan.output, extension)
-            });
+        let plan = self.parts.fabric.outside().with_upstreams(plan, id, &self.wanted);
+        let extension = bucket::open(&plan, &self.wanted).map(|blobs| {
+            let attached = attachment.as_ref().map(|user| user.console());
+            let mut extension =
+                PlanExtension { template_inputs, blobs, telemetry, layer, ..Default::default() };
+            extension.console = console.as_ref().and_then(|it| it.console(kind)).or(attached);
+            extension.entry_script = in_shell.entry_script;
+            self.parts.stores.grant(task, &plan.output, extension)
+        });
         match extension.and_then(|extension| ready.start(plan, extension)) {
             Ok(running) => {
                 if kind.takes_requests() {
@@ -163,7 +159,7 @@ impl<E: Engine> Supervisor<E> {
                 entry.waiter = Some(spawn(report_end(id, waited, server, sender)));
                 self.parts.present.wanted(task);
                 self.parts.present.started(id, &running, member.requests.clone());
-                let patient = patient(task, granted, (kind, &running), member, in_shell.check);
+                let patient = patient(task, (kind, &running), member, in_shell.check);
                 entry.begin_run(id, &*ready, (health, patient), &self.sender);
                 (entry.running, entry.serial_ports) = (Some(running), serial_ports);
                 self.sample_soon();
@@ -205,9 +201,9 @@ impl<E: Engine> Supervisor<E> {
 
     /// Applies the current quotas of a task's tenant to its running processes.
     pub(super) fn update_quotas(&self, id: Id<Task>) {
-        let grant = self.wanted.extension(id).ok().and_then(|extension| extension.tenant);
+        let grant = self.wanted.assigned_grant(id).and_then(|grant| grant.tenant.as_ref());
         if let Some((tenants, grant)) = self.parts.engine.tenants().zip(grant) {
-            tenants.get(&grant);
+            tenants.get(grant);
         }
     }
 
@@ -226,7 +222,7 @@ impl<E: Engine> Supervisor<E> {
         // Route no new requests to it. Requests in flight have the grace period to finish.
         let load = self.parts.fabric.loads().load(id);
         self.parts.fabric.leave(id);
-        let idle_grace = self.wanted.extension(id).ok().and_then(|it| it.idle_stop_grace);
+        let idle_grace = self.wanted.assigned_grant(id).and_then(|it| it.idle_stop_grace);
         let sender = self.sender.clone();
         entry.waiter = Some(spawn(async move {
             let outcome = tokio::select! {
@@ -287,55 +283,44 @@ impl Entry {
 
 fn patient(
     task: &Assignment,
-    granted: GrantExtension,
     (kind, running): (WorkloadKind, &Arc<dyn Running>),
     member: Arc<Member>,
     in_shell: Option<ShellCheck>,
 ) -> Patient {
     // A task that resumes has been accepted before.
     let is_new = task.status.state < TaskState::Running;
-    let conditions = if is_new { granted.start_conditions } else { Default::default() };
-    let (request, running) = (granted.health_request, running.clone());
+    let conditions = if is_new { task.grant.start_conditions } else { Default::default() };
+    let (request, running) = (task.grant.health_request.clone(), running.clone());
     Patient { kind, member, request, running, in_shell, conditions }
 }
 
 impl<E: Engine> Parts<E> {
     /// Fails while a volume or the kept files of a task are missing from the disk.
-    fn check_data(&self, task: &Assignment, granted: &GrantExtension) -> Result<(), Error> {
-        let keeper = self.volumes.keeper(task, granted);
-        if keeper.is_none() && granted.storage.recorded_volumes.is_empty() {
+    fn check_data(&self, task: &Assignment) -> Result<(), Error> {
+        let keeper = self.volumes.keeper(task);
+        if keeper.is_none() && task.grant.storage.recorded_volumes.is_empty() {
             return Ok(());
         }
         super::on_disk(|| {
-            self.volumes.check_recorded(&granted.storage)?;
+            self.volumes.check_recorded(&task.grant.storage)?;
             keeper.map_or(Ok(()), |keeper| self.volumes.check_kept(&keeper))
         })
     }
 
-    fn join_network(
-        &self,
-        task: &Assignment,
-        granted: &GrantExtension,
-        output: &Arc<dyn Output>,
-    ) -> Arc<TaskNetwork> {
-        let network = Arc::new(self.fabric.join(task).with_docker_api(granted));
-        network.exit().attach(plan::hosts(task, granted), output);
+    fn join_network(&self, task: &Assignment, output: &Arc<dyn Output>) -> Arc<TaskNetwork> {
+        let network = Arc::new(self.fabric.join(task).with_docker_api(&task.grant));
+        network.exit().attach(plan::hosts(task), output);
         let member = network.member();
         member.attach(output);
-        member.set_any_listener(granted.any_listener);
-        member.set_route_ports(&granted.route_ports);
+        member.set_any_listener(task.grant.any_listener);
+        member.set_route_ports(&task.grant.route_ports);
         network
     }
 
     /// The console of a run that users can attach to.
-    fn console(
-        &self,
-        task: &Assignment,
-        granted: &GrantExtension,
-        log: &Arc<dyn Output>,
-    ) -> Option<RunConsole> {
-        let (streams, run) = (granted.streams?, (task.service, task.task));
-        let guest_log = match self.engine.tenants().zip(granted.tenant.as_deref()) {
+    fn console(&self, task: &Assignment, log: &Arc<dyn Output>) -> Option<RunConsole> {
+        let (streams, run) = (task.grant.streams?, (task.service, task.task));
+        let guest_log = match self.engine.tenants().zip(task.grant.tenant.as_deref()) {
             Some((tenants, own)) => tenants.get(own).limit_log(log.clone()),
             None => log.clone(),
         };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use skep_api::{Assignment, EntryScript, Error, GrantExtension};
+use skep_api::{Assignment, EntryScript, Error, Grant};
 use skep_images::RunnableImage;
 use skep_runtime::ShellCode;
 use tokio::sync::Semaphore;
@@ -60,9 +60,8 @@ pub(super) async fn prepare<E: Engine>(
     preparing: Arc<Preparing>,
     task: Assignment,
     files: plan::Files,
-    granted: GrantExtension,
 ) -> Result<Prepared, Error> {
-    let GrantExtension { tenant, storage, is_attached, .. } = &granted;
+    let Grant { tenant, storage, is_attached, .. } = &task.grant;
     engine.fetch(&task, storage).await?;
     let mut is_repaired = false;
     let (_turn, ready) = loop {
@@ -76,11 +75,11 @@ pub(super) async fn prepare<E: Engine>(
         }
         is_repaired = true;
     };
-    let in_shell = in_shell(&*engine, &task, &granted, ready.image().as_deref()).await?;
+    let in_shell = in_shell(&*engine, &task, ready.image().as_deref()).await?;
     let attachment = if *is_attached { Some(engine.attach(&task).await?) } else { None };
     let binds = if tenant.is_some() { binds.for_tenant() } else { binds };
     let image = ready.image();
-    let open = move || plan::disk(task, granted, image.as_deref(), &volumes, &binds);
+    let open = move || plan::disk(task, image.as_deref(), &volumes, &binds);
     let disk = tokio::task::spawn_blocking(open).await;
     let disk = disk.unwrap_or_else(|panic| Err(Error::internal(panic.to_string())))?;
     Ok(Prepared { ready, files, disk, attachment, in_shell })
@@ -98,20 +97,19 @@ fn own_script(env: &[(String, String)], args: &[String]) -> Option<EntryScript> 
 async fn in_shell(
     engine: &dyn Engine,
     task: &Assignment,
-    granted: &GrantExtension,
     image: Option<&RunnableImage>,
 ) -> Result<InShell, Error> {
     let mut grant = task.grant.clone();
     image.iter().for_each(|image| image.defaults.apply(&mut grant));
-    let script = match granted.is_attached {
+    let script = match grant.is_attached {
         true => own_script(&grant.env, &grant.args),
         false => EntryScript::of_task(&grant.env, &grant.args)?,
     };
-    let command = Some(granted.health_command.clone()).filter(|words| !words.is_empty());
+    let command = Some(grant.health_command.clone()).filter(|words| !words.is_empty());
     if script.is_none() && command.is_none() {
         return Ok(InShell::default());
     }
-    let tenant = engine.tenants().zip(granted.tenant.as_deref()).map(|(all, own)| all.get(own));
+    let tenant = engine.tenants().zip(grant.tenant.as_deref()).map(|(all, own)| all.get(own));
     let shell = engine.shell(tenant.as_ref()).await?;
     Ok(InShell {
         entry_script: script.map(|script| Arc::new((script, shell.clone()))),

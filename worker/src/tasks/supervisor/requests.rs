@@ -40,9 +40,7 @@ impl<E: Engine> Supervisor<E> {
                 drop(reply.send(tasks.filter_map(|task| self.details(task)).collect()));
             }
             Request::Ingress(reply) => {
-                drop(
-                    reply.send(self.wanted.node_extension().ok().and_then(|it| it.ingress_network)),
-                );
+                drop(reply.send(self.wanted.node_settings().ingress_network.clone()));
             }
             Request::Kill(id, grace, reply) => drop(reply.send(self.kill(id, grace))),
         }

@@ -30,16 +30,14 @@ impl<E: Engine> Supervisor<E> {
     /// Deletes removed tenants' data and applies quotas. It must precede the steps of the `changed`
     /// tasks, which may belong to a new tenant with the same name.
     pub(super) fn update_storage(&mut self, changed: &BTreeSet<Id<Task>>) {
-        if let Ok(extension) = self.wanted.node_extension() {
-            self.parts.stores.set_backup_plan(extension.backup);
-            self.parts.present.set_shell(extension.shell.clone());
-            self.parts.engine.set_shell(extension.shell);
-        }
+        let settings = self.wanted.node_settings();
+        self.parts.stores.set_backup_plan(settings.backup.clone());
+        self.parts.present.set_shell(settings.shell.clone());
+        self.parts.engine.set_shell(settings.shell.clone());
         self.parts.stores.assign(self.wanted.stores());
         for task in changed.iter().filter_map(|task| self.wanted.task(*task)) {
-            let extension = self.wanted.extension(task.task).unwrap_or_default();
-            self.parts.logs.assign(task, extension.tenant.as_deref());
-            if let Some(tenant) = &extension.storage.tenant {
+            self.parts.logs.assign(task, task.grant.tenant.as_deref());
+            if let Some(tenant) = &task.grant.storage.tenant {
                 on_disk(|| self.parts.volumes.set_quota(tenant));
             }
         }
@@ -58,8 +56,7 @@ impl<E: Engine> Supervisor<E> {
     /// Deletes the files of the standalone tasks that were removed. Only the managers' assignments
     /// tell that, never the cached ones.
     pub(super) fn remove_standalone_files(&mut self, is_complete: bool) {
-        let Ok(extension) = self.wanted.node_extension() else { return };
-        let mut services = extension.standalone;
+        let mut services = self.wanted.node_settings().standalone.clone();
         if is_complete || !self.storage.standalone.is_subset(&services) {
             // A task of a removed service may still be stopping.
             let with_tasks = BTreeSet::from_iter(self.wanted.tasks().map(|task| task.service));

@@ -34,8 +34,8 @@ struct Sampled {
 impl<E: Engine> Supervisor<E> {
     /// Starts to sample a task that has just started, if it has event triggers or an external server.
     pub(super) fn watch_triggers(&mut self, id: Id<Task>) {
-        let Ok(extension) = self.wanted.extension(id) else { return };
-        if let Some(grant) = extension.triggers.or(extension.external.map(|_| Box::default())) {
+        let is_external = self.wanted.task(id).is_some_and(|task| task.grant.external.is_some());
+        if let Some(grant) = self.wanted.triggers(id).or(is_external.then(Box::default)) {
             self.triggers.tasks.insert(id, Sampled { grant: *grant, ..Sampled::default() });
             self.triggers.sample_at.get_or_insert_with(|| clock::steady().after(SAMPLE_EVERY));
         }
@@ -47,12 +47,10 @@ impl<E: Engine> Supervisor<E> {
         else {
             return;
         };
-        let (Some(running), Some(task), Ok(extension)) =
-            (&entry.running, self.wanted.task(id), self.wanted.extension(id))
-        else {
+        let (Some(running), Some(task)) = (&entry.running, self.wanted.task(id)) else {
             return;
         };
-        let mut grant = extension.triggers.map(|grant| *grant).unwrap_or_else(|| {
+        let mut grant = self.wanted.triggers(id).map(|grant| *grant).unwrap_or_else(|| {
             TriggerGrant {
                 // Managers send a grant for as long as the service exists.
                 ends_sessions: task.desired == TaskState::Remove,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use skep_api::{Assignment, Error, GrantExtension, Id, Service, Task, TaskStatus, Time};
+use skep_api::{Assignment, Error, Grant, Id, Service, Task, TaskStatus, Time};
 use skep_runtime::{Network, Output, OutputStream};
 use skep_worker_core::{Step, UpdateLocks};
 use tokio::sync::mpsc;
@@ -74,10 +74,10 @@ impl Updates {
         &mut self,
         network: Arc<dyn Network>,
         (task, run): (Id<Task>, u64),
-        granted: &GrantExtension,
+        grant: &Grant,
         log: &Arc<dyn Output>,
     ) -> Arc<dyn Network> {
-        if granted.update_lock.is_none() {
+        if grant.update_lock.is_none() {
             return network;
         }
         self.logs.retain(|_, log| log.strong_count() > 0);
@@ -162,22 +162,21 @@ impl<E: Engine> Supervisor<E> {
     fn download(&self, service: Id<Service>, image: &str) -> Option<Download> {
         // Only the update's own task may resolve a tag.
         digest_of(image).ok()?;
-        // A task without a grant would not name its tenant.
+        // The grant of another task that has stopped would not name its tenant.
         let mut granted = self.wanted.tasks().filter(|it| self.wanted.is_in_owned_slot(it.task));
         let old = granted.find(|task| task.service == service && task.grant.image != image)?;
-        let mut granted = self.wanted.extension(old.task).ok()?;
-        let base = digest_of(&old.grant.image).ok();
-        granted.storage.previous_images.splice(..0, base.map(|it| it.to_string()));
-        granted.storage.is_image_shared = false;
         // Managers pull with the new version's login. The old one may be for another registry.
         let mut task =
             Assignment { registry_auth: None, status: TaskStatus::default(), ..old.clone() };
         task.grant.image = image.to_owned();
+        let base = digest_of(&old.grant.image).ok();
+        task.grant.storage.previous_images.splice(..0, base.map(|it| it.to_string()));
+        task.grant.storage.is_image_shared = false;
         let (engine, tried) = (self.parts.engine.clone(), CancellationToken::new());
         let signal = tried.clone();
         let work = skep_api::boxed(async move {
             let (_ended, mut delay) = (signal.clone().drop_guard(), RETRY_MIN);
-            while let Err(error) = fetch(&*engine, &task, &granted).await {
+            while let Err(error) = fetch(&*engine, &task).await {
                 tracing::warn!(image = task.grant.image, %error, "cannot download an update");
                 signal.cancel();
                 tokio::time::sleep(delay).await;
@@ -188,14 +187,10 @@ impl<E: Engine> Supervisor<E> {
     }
 }
 
-async fn fetch(
-    engine: &impl Engine,
-    task: &Assignment,
-    granted: &GrantExtension,
-) -> Result<(), Error> {
-    engine.fetch(task, &granted.storage).await?;
-    match &granted.tenant {
-        Some(tenant) => engine.prepare_confined(task, tenant, &granted.storage).await.map(drop),
+async fn fetch(engine: &impl Engine, task: &Assignment) -> Result<(), Error> {
+    engine.fetch(task, &task.grant.storage).await?;
+    match &task.grant.tenant {
+        Some(tenant) => engine.prepare_confined(task, tenant, &task.grant.storage).await.map(drop),
         None => engine.prepare(task).await.map(drop),
     }
 }

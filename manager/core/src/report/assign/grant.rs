@@ -18,6 +18,11 @@ const SCRATCH_DIR: &str = "/tmp";
 
 /// The grant of a placed task, unless its spec is gone.
 pub fn grant(view: &View, task: &Task) -> Option<Grant> {
+    super::running::complete(view, task, basic(view, task)?)
+}
+
+/// The part of the grant that a node also gets for a task that has ended or was told to stop.
+pub(super) fn basic(view: &View, task: &Task) -> Option<Grant> {
     let spec = view.spec_of(task)?;
     let component = &spec.task.component;
     let settings = view.task_settings(task)?;
@@ -64,6 +69,7 @@ pub fn grant(view: &View, task: &Task) -> Option<Grant> {
         stop_grace: super::finish::stop_grace(view, task, component),
         offline_secrets: current.as_ref().and_then(|current| current.options.offline_secrets),
         log: expander.log(),
+        ..Grant::default()
     };
     Some(crate::query::tenancy::grant::narrow(view, task, grant))
 }

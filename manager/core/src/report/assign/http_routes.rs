@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use skep_api::{
-    Item, PortConfig, RouteBackend, RouteSpec, RoutedTask, Service, ServiceRoutes, Tenant,
+    AssignmentItem, PortConfig, RouteBackend, RouteSpec, RoutedTask, Service, ServiceRoutes, Tenant,
 };
 
 use super::route;
@@ -15,7 +15,7 @@ use crate::state::View;
 use crate::write::routes::passwords;
 
 /// The routes, their password files, their tasks, and the addresses of those tasks' nodes.
-pub(super) fn items(view: &View, service: &Service) -> Vec<Item> {
+pub(super) fn items(view: &View, service: &Service) -> Vec<AssignmentItem> {
     let Some(routes) = view.routes_item(service.id) else { return Vec::new() };
     let tenant = view.tenant_of_stack(&service.meta.stack);
     // The hosts of a suspended tenant look like those of a removed one.
@@ -33,10 +33,10 @@ pub(super) fn items(view: &View, service: &Service) -> Vec<Item> {
         RouteBackend::from(route::port_route(view, service, &PortConfig::default(), tasks));
     backend.scales_to_zero = view.service_settings(service).scale_to_zero.is_some();
     let mut items = places(view, backend.nodes().collect::<BTreeSet<_>>());
-    items.push(Item::Backend(Arc::new(backend)));
+    items.push(AssignmentItem::Backend(Arc::new(backend)));
     match routes.routes.iter().any(RouteSpec::has_options) {
         true => items.extend(with_options(view, service, tenant, ServiceRoutes::clone(&routes))),
-        false => items.push(Item::Routes(routes)),
+        false => items.push(AssignmentItem::Routes(routes)),
     }
     items
 }
@@ -47,7 +47,7 @@ fn with_options(
     service: &Service,
     tenant: Option<&Tenant>,
     mut item: ServiceRoutes,
-) -> Vec<Item> {
+) -> Vec<AssignmentItem> {
     if let Some(tenant) = tenant {
         item.tenant = Some(tenant.id.clone());
         // Options take effect without a task, so stopping the tasks does not revoke a host.
@@ -60,10 +60,10 @@ fn with_options(
     for name in names {
         if let Some(secret) = passwords::file(view, service, name) {
             item.password_files.insert(name.to_owned(), secret.id);
-            items.push(Item::Secret(secret.id, secret.spec.data.clone()));
+            items.push(AssignmentItem::Secret(secret.id, secret.spec.data.clone()));
         }
     }
-    items.push(Item::Routes(Arc::new(item)));
+    items.push(AssignmentItem::Routes(Arc::new(item)));
     items
 }
 

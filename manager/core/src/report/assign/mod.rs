@@ -3,11 +3,8 @@
 //! A node learns nothing else. It has a secret or config only while an active task on it uses that
 //! (semantics part 8), apart from the password files of routes. It has another node's address only while a name or a published port leads
 //! there, or a task there may call one of its own.
-//!
-//! The parts compute typed [`Item`]s. The codec of `skep_api` encodes them when they leave this module.
 
 pub(crate) mod egress;
-mod extension;
 mod finish;
 pub(crate) mod grant;
 mod http_routes;
@@ -17,6 +14,7 @@ mod peer;
 mod policy;
 pub(super) mod port_address;
 mod route;
+mod running;
 mod storage;
 mod templates;
 #[cfg(test)]
@@ -25,7 +23,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use skep_api::{
-    Assignment, AssignmentItem, AssignmentKey, Assignments, AssignmentsKind, CollectMap, Id, Item,
+    Assignment, AssignmentItem, AssignmentKey, Assignments, AssignmentsKind, CollectMap, Grant, Id,
     Node, Task,
 };
 
@@ -36,7 +34,7 @@ pub use self::incremental::{Advance, AssignedItem, Assigner, AssignmentSet, Item
 pub use self::peer::mesh_places;
 use crate::state::View;
 
-/// The complete assignments of a node, encoded.
+/// The complete assignments of a node.
 pub fn assignments(view: &View, node: Id<Node>) -> BTreeMap<AssignmentKey, AssignmentItem> {
     let own = parts::own(view, node, &parts::Common::new(view));
     let mut items = own.items;
@@ -47,8 +45,7 @@ pub fn assignments(view: &View, node: Id<Node>) -> BTreeMap<AssignmentKey, Assig
     if own.is_called {
         items.extend(peer::removed(view));
     }
-    let encoded = items.into_iter().map(Item::encode);
-    let mut items = encoded.map(|item| (item.key(), item)).collect_map();
+    let mut items = items.into_iter().map(|item| (item.key(), item)).collect_map();
     items.remove(&AssignmentKey::Peer(node));
     items
 }
@@ -93,7 +90,7 @@ fn is_equivalent(before: &AssignmentItem, item: &AssignmentItem) -> bool {
 }
 
 /// The assignment of a task, unless its spec is gone.
-fn assignment(view: &View, task: &Task) -> Option<Assignment> {
+fn assignment(view: &View, task: &Task, grant: Grant) -> Option<Assignment> {
     let spec = view.spec_of(task)?;
     // Without its service, a task's tenant and recorded volumes are unknown. It would start
     // unconfined, or create a missing volume.
@@ -111,7 +108,7 @@ fn assignment(view: &View, task: &Task) -> Option<Assignment> {
             desired => desired,
         },
         status: task.status.clone(),
-        grant: grant(view, task)?,
+        grant,
         ports: task.ports.clone(),
         registry_auth: spec.task.component.registry_auth.clone(),
         restart: policy::own_restart(view, task, &spec.task.restart),
@@ -120,14 +117,14 @@ fn assignment(view: &View, task: &Task) -> Option<Assignment> {
 }
 
 /// The secrets and configs of a task and its upstreams. A removed one is omitted.
-fn contents(view: &View, task: &Task) -> Vec<Item> {
+fn contents(view: &View, task: &Task) -> Vec<AssignmentItem> {
     let Some(spec) = view.spec_of(task) else { return Vec::new() };
     let component = &spec.task.component;
     let secrets = component.secrets.iter().filter_map(|reference| view.secret(reference.id));
     let keys = crate::write::admit::upstreams::grants(view, task).into_iter();
     let secrets = secrets.chain(keys.filter_map(|grant| view.secret(grant.key?)));
-    let secrets = secrets.map(|s| Item::Secret(s.id, s.spec.data.clone()));
+    let secrets = secrets.map(|s| AssignmentItem::Secret(s.id, s.spec.data.clone()));
     let configs = component.configs.iter().filter_map(|reference| view.config(reference.id));
-    let configs = configs.map(|c| Item::Config(c.id, c.spec.data.clone()));
+    let configs = configs.map(|c| AssignmentItem::Config(c.id, c.spec.data.clone()));
     secrets.chain(configs).collect()
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use skep_api::{
-    Balance, CallingTask, Compat, Id, Item, NameTable, NamedService, NamedTask, Network,
+    AssignmentItem, Balance, CallingTask, Compat, Id, NameTable, NamedService, NamedTask, Network,
     PortConfig, PortRoute, PublishMode, RoutedTask, Service, Task, TaskState,
 };
 
@@ -15,13 +15,13 @@ use crate::state::View;
 use crate::write::standby;
 
 /// The names of a network; none if it is gone.
-pub(super) fn names(view: &View, network: Id<Network>) -> Option<Item> {
+pub(super) fn names(view: &View, network: Id<Network>) -> Option<AssignmentItem> {
     view.network(network)?;
     let named = |service| named_service(view, service, network);
     let earlier = leaving(view, network).filter(|_| view.compat() == Compat::Skep).map(named);
     let services =
         view.services_on(network).map(named).chain(earlier.filter(|it| !it.tasks.is_empty()));
-    Some(Item::Names(NameTable {
+    Some(AssignmentItem::Names(NameTable {
         network,
         balance: balance(view),
         services: services.collect(),
@@ -71,7 +71,7 @@ pub(super) fn ingress_routes(
     view: &View,
     service: &Service,
     is_selected: fn(&PortConfig) -> bool,
-) -> impl Iterator<Item = Item> {
+) -> impl Iterator<Item = AssignmentItem> {
     let ports = service.endpoint.ports.iter();
     let ports = ports.filter(|port| port.mode == PublishMode::Ingress && port.published != 0);
     let current = ports.filter(move |port| is_selected(port)).map(move |port| {
@@ -88,7 +88,7 @@ pub(super) fn ingress_routes(
         let listening = serving(view, service.id).filter(|task| target_of(task) == Some(target));
         let tasks = listening.filter_map(routed).collect();
         let port = &PortConfig { target, ..port.clone() };
-        Item::Port(port_route(view, service, port, tasks))
+        AssignmentItem::Port(port_route(view, service, port, tasks))
     });
     let dropped = connectivity::dropped_ports(view, service).into_iter().filter(is_selected);
     current.chain(dropped.map(move |port| {
@@ -100,20 +100,21 @@ pub(super) fn ingress_routes(
                     .any(|it| (it.protocol, it.target) == (port.protocol, port.target))
         };
         let tasks = serving(view, service.id).filter(listens).filter_map(routed).collect();
-        Item::Port(port_route(view, service, &port, tasks))
+        AssignmentItem::Port(port_route(view, service, &port, tasks))
     }))
 }
 
 /// The ports that a task holds on its own node.
-pub(super) fn host_routes(view: &View, task: &Task) -> Vec<Item> {
+pub(super) fn host_routes(view: &View, task: &Task) -> Vec<AssignmentItem> {
     let Some(service) = view.service(task.service) else { return Vec::new() };
     let ports = task.ports.iter().filter(|port| port.mode == PublishMode::Host);
     let tasks: Vec<_> =
         Some(task).filter(|task| serves(view, task)).and_then(routed).into_iter().collect();
     // An update may have changed what the service is, and not have reached this node.
     let kind = rollout::workload(view, task).map(|workload| workload.kind);
-    let route =
-        |port| Item::Port(PortRoute { kind, ..port_route(view, service, port, tasks.clone()) });
+    let route = |port| {
+        AssignmentItem::Port(PortRoute { kind, ..port_route(view, service, port, tasks.clone()) })
+    };
     ports.map(route).collect()
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use skep_api::{Item, ServiceSpec, StorageGrant, Task, Tenant, Tombstones};
+use skep_api::{AssignmentItem, ServiceSpec, StorageGrant, Task, Tenant, Tombstones};
 
 use crate::query::mounts::Mounts;
 use crate::state::{ScopedImage, ScopedVolumes, View};
@@ -53,6 +53,6 @@ fn recorded_volumes(view: &View, task: &Task) -> Option<Vec<String>> {
     Some(names.filter(|name| mounts.expects(name, node.id)).collect())
 }
 
-pub(super) fn tombstones(view: &View) -> Option<Item> {
-    Some(Item::Tombstones(Arc::new(view.get::<Tombstones>(Tombstones::KEY)?.clone())))
+pub(super) fn tombstones(view: &View) -> Option<AssignmentItem> {
+    Some(AssignmentItem::Tombstones(Arc::new(view.get::<Tombstones>(Tombstones::KEY)?.clone())))
 }

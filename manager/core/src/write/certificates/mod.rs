@@ -14,7 +14,8 @@ mod wanted;
 use std::collections::BTreeMap;
 
 use skep_api::{
-    CertificateSource, CertificateStatus, Config, Id, Item, Record, RouteCertificate, Time,
+    AssignmentItem, CertificateSource, CertificateStatus, Config, Id, Record, RouteCertificate,
+    Time,
 };
 
 pub(crate) use self::dns::check_settings;
@@ -70,8 +71,10 @@ fn covered_status(view: &View, host: &str) -> Option<CertificateStatus> {
 }
 
 /// The items that carry all certificates and challenges to a node.
-pub(crate) fn assignments(view: &View) -> Vec<Item> {
-    Item::certificates(view.all::<RouteCertificate>().map(|(_, certificate)| certificate.clone()))
+pub(crate) fn assignments(view: &View) -> Vec<AssignmentItem> {
+    AssignmentItem::certificates(
+        view.all::<RouteCertificate>().map(|(_, certificate)| certificate.clone()),
+    )
 }
 
 /// The event for a written record: its kind, action, host and attributes.

@@ -1,8 +1,8 @@
 use std::collections::BTreeMap;
 
 use skep_api::{
-    Item, Result, StoreGroupLeader, StoreGroupReport, StoreSpec, StoreTable, Tenant, Workload,
-    WorkloadKind,
+    AssignmentItem, Result, StoreGroupLeader, StoreGroupReport, StoreSpec, StoreTable, Tenant,
+    Workload, WorkloadKind,
 };
 
 use super::*;
@@ -445,7 +445,7 @@ fn members_get_the_stores_and_clients_the_members() {
     let table = |node: &str| -> StoreTable {
         let mut items = crate::write::stores::assignments(&view, id(&swarm, node)).into_iter();
         let table = items.find_map(|item| match item {
-            Item::Stores(table) => Some(StoreTable::clone(&table)),
+            AssignmentItem::Stores(table) => Some(StoreTable::clone(&table)),
             _ => None,
         });
         table.unwrap()

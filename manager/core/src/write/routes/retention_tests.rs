@@ -2,7 +2,7 @@
 //! `~` for `strip_prefix` and `!` for a closed route.
 
 use serde_json::json;
-use skep_api::{Item, ItemDecoder, RouteSpec, UpdateState};
+use skep_api::{AssignmentItem, RouteSpec, UpdateState};
 
 use super::admit_routes;
 use super::passwords::secret_name;
@@ -33,9 +33,8 @@ fn in_force(swarm: &Cluster) -> String {
     let web = view.service_named("web").unwrap().id;
     assert_eq!(Store::restore(view.snapshot()).unwrap().view().routes_of(web), view.routes_of(web));
     let all = crate::assignments(&view, view.find_node("n1").unwrap().id);
-    let items = ItemDecoder::default().read(crate::diff(&Default::default(), &all)).set;
-    let routes = items.iter().flat_map(|item| match item {
-        Item::Routes(item) if item.service == web => item.routes.as_slice(),
+    let routes = all.values().flat_map(|item| match item {
+        AssignmentItem::Routes(item) if item.service == web => item.routes.as_slice(),
         _ => &[],
     });
     let short = |route: &RouteSpec| {

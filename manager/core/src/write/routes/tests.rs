@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use skep_api::{AssignmentKey, RouteBackend, RoutePorts};
+use skep_api::{AssignmentKey, RoutePorts};
 
 use super::*;
 use crate::report::status::routes::{route_statuses, route_warnings};
@@ -87,12 +87,10 @@ fn a_task_change_sends_no_routes() {
     let (node, web) = (before.nodes().next().unwrap().id, before.service_named("web").unwrap().id);
     swarm.run("state web.1 failed");
     let sent = diff(&assignments(&before, node), &assignments(&swarm.view(), node));
-    let configs = sent
-        .set
-        .iter()
-        .map(|item| item.key())
-        .filter(|key| matches!(key, AssignmentKey::Config(_)));
-    assert_eq!(configs.collect::<Vec<_>>(), [AssignmentKey::Config(RouteBackend::id(web))]);
+    let keys = Vec::from_iter(sent.set.iter().map(|item| item.key()));
+    assert!(
+        keys.contains(&AssignmentKey::Backend(web)) && !keys.contains(&AssignmentKey::Routes(web))
+    );
 }
 
 #[test]

@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use skep_api::{Assignment, AssignmentItem, AssignmentKey, StoreRecord, StoreTable};
+use skep_api::{Assignment, AssignmentItem, AssignmentKey, StoreRecord};
 
 use super::*;
 use crate::tests::{Cluster, cluster};
@@ -63,7 +63,7 @@ fn the_node_that_ran_a_sleeping_service_has_all_that_a_task_needs() {
     };
     assert_eq!((names.services[0].tasks.len(), names.callers[0].task), (0, task.task));
     assert!(own.contains_key(&AssignmentKey::Config(web.spec.task.component.configs[0].id)));
-    assert!(own.contains_key(&AssignmentKey::Config(StoreTable::ID)));
+    assert!(own.contains_key(&AssignmentKey::Stores));
 
     let stored = swarm.view();
     let (_, encoded) = stored.encoded_records::<Standby>().next().unwrap();

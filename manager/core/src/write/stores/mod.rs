@@ -22,8 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_api::{
-    Error, ErrorKind, HostedStore, Id, Item, Node, Result, STORES_MAX, Service, ServiceSpec,
-    StoreHome, StoreLocation, StoreRecord, StoreSpec, StoreTable, Task,
+    AssignmentItem, Error, ErrorKind, HostedStore, Id, Node, Result, STORES_MAX, Service,
+    ServiceSpec, StoreHome, StoreLocation, StoreRecord, StoreSpec, StoreTable, Task,
 };
 
 pub use self::copies::begin_store_survey;
@@ -326,7 +326,7 @@ pub(crate) fn check_passwords(spec: &ServiceSpec) -> Result<()> {
 }
 
 /// The store table of `node` and the addresses of the home nodes in it; nothing if it is empty.
-pub(crate) fn assignments(view: &View, node: Id<Node>) -> Vec<Item> {
+pub(crate) fn assignments(view: &View, node: Id<Node>) -> Vec<AssignmentItem> {
     let mut table = table(view, StoreHome::Node(node));
     let own = view.all::<StoreRecord>().filter(|(_, record)| record.home == node);
     let own =
@@ -341,7 +341,7 @@ pub(crate) fn assignments(view: &View, node: Id<Node>) -> Vec<Item> {
     let homes: BTreeSet<_> =
         locations.filter_map(|location| location.record.home().node()).chain(members).collect();
     let mut items = places(view, homes.into_iter().filter(|home| *home != node));
-    items.push(Item::Stores(Arc::new(table)));
+    items.push(AssignmentItem::Stores(Arc::new(table)));
     items
 }
 

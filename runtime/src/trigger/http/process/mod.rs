@@ -70,7 +70,7 @@ impl Workers {
         let task = &handler.task;
         let first = handler.instances.warm.take(|(_, it)| it.process_settings().is_some());
         let asked = first.as_ref().and_then(|(_, instance)| instance.process_settings());
-        let options = &task.extension.grant;
+        let options = &task.grant;
         let (settings, notices) = settle(asked, options.workers, options.stall_timeout);
         notices.iter().for_each(|notice| log(task, notice));
         let (settings, mut first) = (settings?, first.map(|(_, instance)| instance));

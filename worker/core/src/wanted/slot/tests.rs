@@ -1,9 +1,7 @@
-use std::sync::Arc;
-
 use skep_api::TaskState::{Failed, Ready, Running, Shutdown};
 use skep_api::{
-    Assignments, AssignmentsKind, FileGrant, FileSource, Grant, Item, RestartCondition,
-    RestartPolicy, SecretBytes,
+    Assignments, AssignmentsKind, FileGrant, FileSource, RestartCondition, RestartPolicy,
+    SecretBytes,
 };
 
 use super::*;
@@ -59,9 +57,8 @@ impl Device {
 
     fn assign(&mut self, tasks: &[Owned]) {
         let mut set = vec![AssignmentItem::Secret(Id::from_u128(5), SecretBytes::new(vec![1]))];
-        for (task, grant) in tasks.iter().cloned() {
-            let extension = GrantExtension { slot: Some(Box::new(grant)), ..Default::default() };
-            set.push(Item::Grant(task.task, Arc::new(extension)).encode());
+        for (mut task, grant) in tasks.iter().cloned() {
+            task.grant.slot = Some(Box::new(grant));
             set.push(AssignmentItem::Task(Box::new(task)));
         }
         self.contact = Contact::Managed;

@@ -226,9 +226,8 @@ async fn a_client_wakes_a_standby_task_only_while_no_manager_is_reachable() {
 fn owned(monitor: Option<Duration>) -> Vec<AssignmentItem> {
     let mut task = assignment(1, TaskState::Running);
     task.restart = Some(RestartPolicy { delay: Duration::ZERO, ..RestartPolicy::default() });
-    let mut extension = skep_api::GrantExtension::default();
-    extension.slot.get_or_insert_default().monitor = monitor;
-    vec![skep_api::Item::Grant(task.task, Arc::new(extension)).encode(), item(task)]
+    task.grant.slot.get_or_insert_default().monitor = monitor;
+    vec![item(task)]
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,19 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use skep_api::{AssignmentItem, AssignmentKey, CollectMap, Id, Item, Network, Node, Service};
+use skep_api::{AssignmentItem, AssignmentKey, CollectMap, Id, Network, Node, Service};
 
 use crate::report::assign::is_equivalent;
 use crate::state::{Counts, Map};
 
 /// One version of an item.
 pub struct AssignedItem<C> {
-    /// The item, encoded.
+    /// The item.
     pub item: AssignmentItem,
     /// Present if many nodes may receive the item.
     pub cache: Option<C>,
-    /// The typed form of a shared extension, so that an unchanged one is not encoded again.
-    typed: Option<Box<Item>>,
 }
 
 /// An item that a node must add, replace or remove.
@@ -93,14 +91,14 @@ pub(super) struct Union<C> {
 
 impl<C: Default> Union<C> {
     /// Replaces the contribution of `service`. Returns whether the union changed.
-    pub(super) fn replace(&mut self, service: Id<Service>, items: Vec<Item>) -> bool {
+    pub(super) fn replace(&mut self, service: Id<Service>, items: Vec<AssignmentItem>) -> bool {
         let before = match items.is_empty() {
             true => self.keys.remove(&service),
-            false => self.keys.insert(service, items.iter().map(key_of).collect()),
+            false => self.keys.insert(service, items.iter().map(AssignmentItem::key).collect()),
         };
         let mut changed = false;
         for item in items {
-            self.contributors.add(key_of(&item));
+            self.contributors.add(item.key());
             changed |= put(&mut self.items, item, Sharing::Shared);
         }
         for key in before.unwrap_or_default() {
@@ -112,8 +110,12 @@ impl<C: Default> Union<C> {
 }
 
 /// Makes `items` hold `new`, and keeps the unchanged ones. Returns whether anything changed.
-pub(super) fn replace<C: Default>(items: &mut Items<C>, new: Vec<Item>, sharing: Sharing) -> bool {
-    let new = new.into_iter().map(|item| (key_of(&item), item)).collect_map();
+pub(super) fn replace<C: Default>(
+    items: &mut Items<C>,
+    new: Vec<AssignmentItem>,
+    sharing: Sharing,
+) -> bool {
+    let new = new.into_iter().map(|item| (item.key(), item)).collect_map();
     let keys = items.iter().map(|(key, _)| *key);
     let gone: Vec<_> = keys.filter(|key| !new.contains_key(key)).collect();
     for key in &gone {
@@ -122,23 +124,12 @@ pub(super) fn replace<C: Default>(items: &mut Items<C>, new: Vec<Item>, sharing:
     new.into_values().fold(!gone.is_empty(), |changed, item| changed | put(items, item, sharing))
 }
 
-fn put<C: Default>(items: &mut Items<C>, item: Item, sharing: Sharing) -> bool {
-    let key = key_of(&item);
-    let known = items.get(&key);
-    if known.is_some_and(|known| known.typed.as_deref() == Some(&item)) {
-        return false;
-    }
-    let is_shared = sharing == Sharing::Shared;
-    let typed = (is_shared && item.is_extension()).then(|| Box::new(item.clone()));
-    let item = item.encode();
-    let is_new = !known.is_some_and(|known| is_equivalent(&known.item, &item));
+fn put<C: Default>(items: &mut Items<C>, item: AssignmentItem, sharing: Sharing) -> bool {
+    let key = item.key();
+    let is_new = !items.get(&key).is_some_and(|known| is_equivalent(&known.item, &item));
     if is_new {
-        let cache = is_shared.then(C::default);
-        items.insert(key, Arc::new(AssignedItem { item, cache, typed }));
+        let cache = (sharing == Sharing::Shared).then(C::default);
+        items.insert(key, Arc::new(AssignedItem { item, cache }));
     }
     is_new
-}
-
-fn key_of(item: &Item) -> AssignmentKey {
-    item.key().encode()
 }

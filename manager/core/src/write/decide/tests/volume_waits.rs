@@ -1,6 +1,6 @@
 //! By default, a slot that has had a volume starts on nothing else until an operator asks for that.
 
-use skep_api::{Item, ReportedVolume, TaskState, VolumeReport};
+use skep_api::{AssignmentItem, ReportedVolume, TaskState, VolumeReport};
 
 use super::moves::{play, problem_kinds, swarm};
 use super::volumes::{id, place};
@@ -119,9 +119,8 @@ fn a_task_that_ran_unseen_after_an_abandon_leaves_an_unknown_copy() {
 fn the_grant_names_a_recorded_volume() {
     let swarm = after("loses n3");
     let items = crate::assignments(&swarm.view(), id(&swarm, "n3"));
-    let items = skep_api::ItemDecoder::default().read(crate::diff(&Default::default(), &items)).set;
-    let mut grants = items.into_iter().filter_map(|item| match item {
-        Item::Grant(_, grant) => Some(grant.storage.recorded_volumes.clone()),
+    let mut grants = items.into_values().filter_map(|item| match item {
+        AssignmentItem::Task(task) => Some(task.grant.storage.recorded_volumes.clone()),
         _ => None,
     });
     assert_eq!(grants.next().unwrap(), ["data"]);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{AssignmentKey, Id, Item, ItemDecoder, Secret, SecretBytes, ServiceRoutes};
+use skep_api::{AssignmentItem, AssignmentKey, Id, Secret, SecretBytes, ServiceRoutes};
 
 use super::*;
 use crate::state::Key;
@@ -48,9 +48,8 @@ fn route(swarm: &mut Cluster, scope: Option<&str>, keys: &str) -> Result<()> {
 fn assigned_routes(swarm: &Cluster) -> Option<ServiceRoutes> {
     let view = swarm.view();
     let all = crate::assignments(&view, view.nodes().next().unwrap().id);
-    let items = ItemDecoder::default().read(crate::diff(&Default::default(), &all)).set;
-    items.into_iter().find_map(|item| match item {
-        Item::Routes(routes) => Some(ServiceRoutes::clone(&routes)),
+    all.into_values().find_map(|item| match item {
+        AssignmentItem::Routes(routes) => Some(ServiceRoutes::clone(&routes)),
         _ => None,
     })
 }
