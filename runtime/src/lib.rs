@@ -82,8 +82,8 @@ pub use host::network::{Answerer, Connection, Network, NetworkError, Server};
 pub use host::otel::{Telemetry, TelemetrySignal};
 pub use host::outbound::connector::ServerConnector;
 pub use host::plan::{
-    Answered, FileData, Output, OutputStream, Plan, PlanDir, PlanDirSource, PlanExtension,
-    PlanFile, StartError, TemplateInputs, Tracer,
+    Answered, FileData, Output, OutputStream, Plan, PlanDir, PlanDirSource, PlanFile, StartError,
+    TemplateInputs, Tracer,
 };
 pub use host::snapshot::Snapshot;
 pub use host::sockets::upstream_addresses;

@@ -70,10 +70,7 @@ async fn start() {
     for _ in 0..STARTS {
         let output = Arc::<stage::FirstLine>::default();
         let begin = Instant::now();
-        let sandbox = bench
-            .runtime
-            .start(&spin, stage::plan("spin", output.clone()), Default::default())
-            .unwrap();
+        let sandbox = bench.runtime.start(&spin, stage::plan("spin", output.clone())).unwrap();
         output.wait().await;
         times.push(begin.elapsed());
         drop(sandbox);

@@ -37,16 +37,14 @@ impl Bench {
     pub(crate) async fn start(&self, guest: &str, limits: Limits) -> Sandbox {
         let mut plan = plan(guest, Arc::<FirstLine>::default());
         plan.grant.limits = limits;
-        self.runtime.start(&self.component(guest).await, plan, Default::default()).unwrap()
+        self.runtime.start(&self.component(guest).await, plan).unwrap()
     }
 
     /// An idle task: a server after its first line, or a handler after its trial run.
     pub(crate) async fn listening(&self, guest: &str) -> Sandbox {
         let output = Arc::<FirstLine>::default();
-        let sandbox = self
-            .runtime
-            .start(&self.component(guest).await, plan(guest, output.clone()), Default::default())
-            .unwrap();
+        let sandbox =
+            self.runtime.start(&self.component(guest).await, plan(guest, output.clone())).unwrap();
         match sandbox.kind() {
             skep_api::WorkloadKind::Command => output.wait().await,
             skep_api::WorkloadKind::Http => {
@@ -66,11 +64,7 @@ impl Bench {
     pub(crate) async fn reusing_service(&self) -> Arc<Sandbox> {
         let mut plan = plan("hello-http", Arc::<FirstLine>::default());
         plan.grant.instance_reuse = Some(true);
-        Arc::new(
-            self.runtime
-                .start(&self.component("hello-http").await, plan, Default::default())
-                .unwrap(),
-        )
+        Arc::new(self.runtime.start(&self.component("hello-http").await, plan).unwrap())
     }
 }
 
@@ -83,7 +77,7 @@ pub(crate) fn guest(name: &str) -> PathBuf {
 pub(crate) fn plan(name: &str, output: Arc<dyn Output>) -> Plan {
     let grant = Grant { args: vec![name.to_owned()], ..Grant::default() };
     let network = Arc::<Nowhere>::default();
-    Plan { grant, files: Vec::new(), dirs: Vec::new(), network, output, tracer: None }
+    Plan::new(grant, network, output)
 }
 
 /// This process's PSS, in KB.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{blobs, stores};
-use crate::PlanExtension;
+use crate::Plan;
 use crate::os::channel::Stream;
 
 /// A call from a proxy to its server.
@@ -32,13 +32,10 @@ pub(crate) struct Servers {
     blobs: Option<Arc<dyn crate::Blobs>>,
 }
 
-/// An extension whose backends are all proxies.
-pub(crate) fn proxies(daemon: &Arc<dyn Daemon>) -> PlanExtension {
-    PlanExtension {
-        stores: Some(Arc::new(stores::proxy::Proxy::new(daemon.clone()))),
-        blobs: Some(Arc::new(blobs::remote::Proxy(daemon.clone()))),
-        ..PlanExtension::default()
-    }
+/// Makes every backend of `plan` a proxy.
+pub(crate) fn add_proxies(plan: &mut Plan, daemon: &Arc<dyn Daemon>) {
+    plan.stores = Some(Arc::new(stores::proxy::Proxy::new(daemon.clone())));
+    plan.blobs = Some(Arc::new(blobs::remote::Proxy(daemon.clone())));
 }
 
 impl BackendCall {
@@ -52,12 +49,9 @@ impl BackendCall {
 }
 
 impl Servers {
-    /// Serves the backends of `extension`.
-    pub(crate) fn new(extension: &PlanExtension) -> Self {
-        Self {
-            stores: stores::server::Server::new(extension.stores.clone()),
-            blobs: extension.blobs.clone(),
-        }
+    /// Serves the backends of `plan`.
+    pub(crate) fn new(plan: &Plan) -> Self {
+        Self { stores: stores::server::Server::new(plan.stores.clone()), blobs: plan.blobs.clone() }
     }
 
     /// Responds on `stream`. The caller drops the future when the stream closes or the task ends.

@@ -23,11 +23,6 @@ pub struct Plan {
     pub output: Arc<dyn Output>,
     /// The observer of the requests that it handles.
     pub tracer: Option<Arc<dyn Tracer>>,
-}
-
-/// What a task may have besides its [`Plan`].
-#[derive(Clone, Default)]
-pub struct PlanExtension {
     /// The files of the task's image, if it has any.
     pub image_files: Option<crate::ImageFiles>,
     /// Kept alive for as long as the task runs, so that the image's mounted directory stays on disk.
@@ -52,6 +47,32 @@ pub struct PlanExtension {
     pub entry_script: Option<Arc<(skep_api::EntryScript, crate::ShellCode)>>,
     /// Set if the task only creates a snapshot, with these modules.
     pub snapshot_modules: Option<Vec<u32>>,
+}
+
+impl Plan {
+    /// A plan without files, mounts or backends.
+    pub fn new(grant: Grant, network: Arc<dyn Network>, output: Arc<dyn Output>) -> Self {
+        Self {
+            grant,
+            files: Vec::new(),
+            dirs: Vec::new(),
+            network,
+            output,
+            tracer: None,
+            image_files: None,
+            image_owner: None,
+            interpreter: None,
+            stores: None,
+            blobs: None,
+            telemetry: None,
+            template_inputs: BTreeMap::new(),
+            console: None,
+            layer: None,
+            snapshot: None,
+            entry_script: None,
+            snapshot_modules: None,
+        }
+    }
 }
 
 /// The values that a template read, and that its output may therefore reveal.

@@ -69,7 +69,7 @@ impl Snapshot {
 
 /// Handles the read of [`VARIABLE`]. An empty result asks for further reports.
 pub(super) fn report(state: &State, name: &str) -> String {
-    match (&state.task().extension.snapshot, name[VARIABLE.len()..].parse()) {
+    match (&state.task().snapshot, name[VARIABLE.len()..].parse()) {
         (Some(snapshot), Ok(module)) => snapshot.note(module),
         _ => return "unused".to_owned(),
     }
@@ -79,7 +79,7 @@ pub(super) fn report(state: &State, name: &str) -> String {
 /// Gives an instance that has not run yet the memory of its task's snapshot, if that is possible.
 pub(crate) async fn restore(store: &mut Store<StoreData>, instance: Instance) -> Result<()> {
     let task = store.state().task().clone();
-    let saved = task.extension.snapshot.as_ref().and_then(|it| it.saved.as_ref());
+    let saved = task.snapshot.as_ref().and_then(|it| it.saved.as_ref());
     let Some((saved, reserve)) = saved.zip(export(store, instance, "reserve")) else {
         return Ok(());
     };
@@ -106,7 +106,7 @@ pub(crate) async fn create(
 ) -> Result<()> {
     store.state_mut().replace_wasi(without_inputs);
     let instance = linked.instantiate_async(&mut *store).await?;
-    let console = store.state().task().extension.console.clone();
+    let console = store.state().task().console.clone();
     let found = export(store, instance, "create").zip(console);
     let (create, console) = found.ok_or_else(|| format_err!("it does not export `{EXPORT}`"))?;
     let create = create.typed::<(Vec<u32>,), (Memory,)>(&*store)?;

@@ -61,7 +61,7 @@ impl State {
         }
         let (args, env, _) = task.command();
         wasi.args(args).envs(env).stdout(task.streams.output(task, OutputStream::Stdout));
-        if task.extension.interpreter.is_some() {
+        if task.interpreter.is_some() {
             task.account.count_kernel_usage();
         }
         let mut table = ResourceTable::new();

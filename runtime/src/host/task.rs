@@ -25,7 +25,7 @@ use crate::host::sockets::SocketQuota;
 use crate::host::stdio::{LogThrottle, Streams};
 use crate::host::stores::redis::with_redis;
 use crate::limits::memory::MemoryBudget;
-use crate::{ImageFiles, Network, Output, Plan, PlanExtension, PlanFile, Tracer};
+use crate::{ImageFiles, Network, Output, Plan, PlanFile, Tracer};
 
 /// A started plan.
 #[derive(Clone)]
@@ -60,7 +60,17 @@ pub(crate) struct Task {
     pub(crate) instance_reuse: Option<bool>,
     /// Its grant, whose arguments, variables and directory have moved to the fields above.
     pub(crate) grant: Grant,
-    pub(crate) extension: PlanExtension,
+    /// This field and the next nine are those of its [`Plan`].
+    pub(crate) interpreter: Option<WorkloadKind>,
+    pub(crate) stores: Option<Arc<dyn crate::Stores>>,
+    pub(crate) blobs: Option<Arc<dyn crate::Blobs>>,
+    pub(crate) telemetry: Option<Arc<dyn crate::Telemetry>>,
+    pub(crate) console: Option<Arc<dyn crate::Console>>,
+    pub(crate) layer: Option<Arc<crate::WritableLayer>>,
+    pub(crate) snapshot: Option<Arc<crate::Snapshot>>,
+    pub(crate) snapshot_modules: Option<Vec<u32>>,
+    pub(crate) entry_script: Option<Arc<(skep_api::EntryScript, crate::ShellCode)>>,
+    _image_owner: Option<Arc<dyn std::any::Any + Send + Sync>>,
     /// The secrets and configs, which are also variables.
     pub(crate) files: Arc<[PlanFile]>,
     /// Set by the HTTP trigger, and shared by the views of an app's components.
@@ -85,31 +95,28 @@ struct Listeners {
 impl Task {
     pub(crate) fn new(
         plan: Plan,
-        extension: PlanExtension,
         account: Arc<Account>,
         memory: Arc<MemoryBudget>,
         stops: StopSignals,
     ) -> Result<Self, StartError> {
         let mut grant = plan.grant;
-        if let Some(console) = &extension.console {
+        if let Some(console) = &plan.console {
             name_terminal(&**console, &mut grant.env);
         }
+        grant.env.retain(|(name, _)| name != SKEP_ENTRY_SCRIPT);
         let cwd = if grant.cwd.is_empty() { "/".to_owned() } else { take(&mut grant.cwd) };
         let mut tree = Tree::new(plan.files.clone(), plan.dirs, &cwd)?;
         tree.add_ports(&grant.devices, &plan.network)?;
-        tree.set_layer(extension.layer.clone());
-        if extension.interpreter.is_some() {
+        tree.set_layer(plan.layer.clone());
+        if plan.interpreter.is_some() {
             tree.overlay_mount("deps");
         }
-        let tree = tree.with_image_files("", extension.image_files.as_ref());
+        let tree = tree.with_image_files("", plan.image_files.as_ref());
         tree.charge_to(&memory);
         let sockets = SocketQuota::new(grant.limits.sockets, memory.clone());
         let mut task = Self {
             args: take(&mut grant.args),
-            env: take(&mut grant.env)
-                .into_iter()
-                .filter(|(name, _)| name != SKEP_ENTRY_SCRIPT)
-                .collect(),
+            env: take(&mut grant.env),
             tree: Arc::new(tree),
             cwd,
             memory,
@@ -132,24 +139,33 @@ impl Task {
             loaded: CancellationToken::new(),
             open_stdin: grant.open_stdin,
             instance_reuse: grant.instance_reuse,
-            streams: extension.console.as_ref().map(Streams::of).unwrap_or_default(),
+            streams: plan.console.as_ref().map(Streams::of).unwrap_or_default(),
             family: Arc::default(),
             member: None,
             grant,
-            extension,
+            interpreter: plan.interpreter,
+            stores: plan.stores,
+            blobs: plan.blobs,
+            telemetry: plan.telemetry,
+            console: plan.console,
+            layer: plan.layer,
+            snapshot: plan.snapshot,
+            snapshot_modules: plan.snapshot_modules,
+            entry_script: plan.entry_script,
+            _image_owner: plan.image_owner,
             files: plan.files.into(),
             app_handler: Arc::default(),
             whole_tree: None,
             scope: None,
             listeners: Arc::default(),
         };
-        task.extension.stores = with_redis(&task);
+        task.stores = with_redis(&task);
         Ok(task)
     }
 
     /// Whether each instance must load an app before it serves requests.
     pub(crate) fn loads_app(&self) -> bool {
-        self.extension.interpreter == Some(WorkloadKind::Http)
+        self.interpreter == Some(WorkloadKind::Http)
     }
 
     /// The task as one component of its app sees it.

@@ -11,7 +11,7 @@ use skep_api::{App, Error, Grant, WorkloadKind};
 use super::new_task;
 use crate::host::scope::Scope;
 use crate::trigger::{self, Part};
-use crate::{Component, ImageFiles, Plan, PlanExtension, Runtime, Sandbox};
+use crate::{Component, ImageFiles, Plan, Runtime, Sandbox};
 
 /// The code and files of one component of an app.
 #[derive(Clone)]
@@ -31,17 +31,11 @@ impl AppPart {
 
 impl Runtime {
     /// Starts an app. `parts` has one entry for each of the app's components, in the same order.
-    pub fn start_app(
-        &self,
-        app: &App,
-        parts: Vec<AppPart>,
-        plan: Plan,
-        extension: PlanExtension,
-    ) -> Result<Sandbox, Error> {
+    pub fn start_app(&self, app: &App, parts: Vec<AppPart>, plan: Plan) -> Result<Sandbox, Error> {
         check(app, &parts, &plan.grant)?;
-        let scopes = Scope::resolve_all(app, &plan, &extension)?;
+        let scopes = Scope::resolve_all(app, &plan)?;
         let engines = self.engines();
-        let shared = Arc::new(new_task(engines, plan, extension)?);
+        let shared = Arc::new(new_task(engines, plan)?);
         let view = |(part, scope): (AppPart, Arc<Scope>)| Part {
             task: Arc::new(shared.view(scope, part.files.as_ref())),
             component: part.component,

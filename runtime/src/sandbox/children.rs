@@ -95,7 +95,7 @@ async fn find_directory(task: &Task, path: &str) -> Result<String, Error> {
 /// Runs the task's entry script until it reaches the server. The result keeps the script's background
 /// jobs running. An error is the task's outcome.
 pub(super) async fn run_entry_script(task: &Task) -> Result<Option<Child>, Outcome> {
-    let Some((script, shell)) = task.extension.entry_script.as_deref() else { return Ok(None) };
+    let Some((script, shell)) = task.entry_script.as_deref() else { return Ok(None) };
     let name = excerpt(script.command.first().map_or("", String::as_str));
     let server = excerpt(&script.server.first().map(|words| words.join(" ")).unwrap_or_default());
     let (handed_over, has_server) = (CancellationToken::new(), !script.server.is_empty());

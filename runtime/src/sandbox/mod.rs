@@ -25,10 +25,7 @@ use crate::host::profile::Recording;
 use crate::host::task::Task;
 use crate::trigger::http::{Handler, ServeError, Visit};
 use crate::trigger::{Part, Running, Trigger, of_kind};
-use crate::{
-    CapturedOutput, ChildRequest, Component, Outcome, Plan, PlanExtension, RequestCounts,
-    StartError,
-};
+use crate::{CapturedOutput, ChildRequest, Component, Outcome, Plan, RequestCounts, StartError};
 
 /// How much of the output of [`Sandbox::run_again`] is kept. Docker keeps as much of a health
 /// check's output.
@@ -81,10 +78,9 @@ impl Sandbox {
         engines: Arc<Engines>,
         component: Component,
         plan: Plan,
-        extension: PlanExtension,
     ) -> Result<Self, StartError> {
-        let task = Arc::new(new_task(&engines, plan, extension)?);
-        let runs = task.extension.interpreter == Some(WorkloadKind::Command)
+        let task = Arc::new(new_task(&engines, plan)?);
+        let runs = task.interpreter == Some(WorkloadKind::Command)
             && component.has_trigger(TriggerKind::Command);
         let trigger = if runs { of_kind(TriggerKind::Command) } else { component.trigger() };
         let running =
@@ -140,7 +136,7 @@ impl Sandbox {
 
     /// The modules that its snapshot has lacked since the last call.
     pub(crate) fn take_loaded_modules(&self) -> Vec<u32> {
-        let snapshot = self.task.extension.snapshot.iter();
+        let snapshot = self.task.snapshot.iter();
         snapshot.flat_map(|it| it.loaded.send_replace(Default::default())).collect()
     }
 
@@ -236,7 +232,7 @@ impl Sandbox {
 
     /// Whether its output is throttled by the log rate limit.
     pub fn waits_to_write(&self) -> bool {
-        let console = self.task.extension.console.as_ref();
+        let console = self.task.console.as_ref();
         self.task.throttle.wait().is_some() || console.is_some_and(|it| it.is_throttled())
     }
 
@@ -270,7 +266,7 @@ impl Sandbox {
             outcomes,
             latest_requests: counter.map(|it| it.latest()).unwrap_or_default(),
             unanswered: counter.map_or(0, |it| it.unanswered()),
-            has_written_layer: self.task.extension.layer.as_ref().is_some_and(|it| it.is_written()),
+            has_written_layer: self.task.layer.as_ref().is_some_and(|it| it.is_written()),
         }
     }
 
@@ -287,7 +283,7 @@ impl Sandbox {
 
     /// The paths of some files in its writable layer.
     pub fn written_files(&self) -> Vec<String> {
-        self.task.extension.layer.as_ref().map(|it| it.files.first()).unwrap_or_default()
+        self.task.layer.as_ref().map(|it| it.files.first()).unwrap_or_default()
     }
 
     /// How the latest run of each cron trigger has ended.
@@ -311,7 +307,7 @@ impl Sandbox {
         self.triggers.iter().all(|trigger| trigger.is_idle())
             && !self.task.tree.has_data_in_memory()
             && self.task.family.running.is_empty()
-            && self.task.extension.entry_script.is_none()
+            && self.task.entry_script.is_none()
     }
 
     /// Kills it now, without waiting for its CPU quota.
@@ -321,7 +317,7 @@ impl Sandbox {
 }
 
 /// Opens a task's accounts and builds its file tree.
-fn new_task(engines: &Engines, plan: Plan, extension: PlanExtension) -> Result<Task, StartError> {
+fn new_task(engines: &Engines, plan: Plan) -> Result<Task, StartError> {
     let executor = engines.executor().map_err(StartError::Threads)?;
     let limits = &plan.grant.limits;
     let account = executor.account(Share::new(limits.cpus, limits.reserved_cpus));
@@ -332,7 +328,7 @@ fn new_task(engines: &Engines, plan: Plan, extension: PlanExtension) -> Result<T
         let account = account.clone();
         move || kill(&stops, &account)
     });
-    Task::new(plan, extension, account, memory, stops)
+    Task::new(plan, account, memory, stops)
 }
 
 impl Drop for Sandbox {

@@ -29,7 +29,7 @@ use crate::code::compiler::{Compiler, Owner, Priority};
 use crate::code::error::{PrepareError, blocking};
 use crate::code::target::{OWN, Target, fingerprint, fingerprints};
 use crate::host::engine::{Engines, GuestResources};
-use crate::host::plan::{Plan, PlanExtension, StartError};
+use crate::host::plan::{Plan, StartError};
 use crate::limits::memory::MEMORY_DEFAULT;
 use crate::sandbox::Sandbox;
 use crate::trigger::component::{Component, Prepared, load_cached, load_compiled};
@@ -277,13 +277,8 @@ impl Runtime {
 
     /// Starts a component with the resources of `plan`. It runs on this runtime's threads, which
     /// start with the first task.
-    pub fn start(
-        &self,
-        component: &Component,
-        plan: Plan,
-        extension: PlanExtension,
-    ) -> Result<Sandbox, StartError> {
-        Sandbox::start(self.0.engines.clone(), component.clone(), plan, extension)
+    pub fn start(&self, component: &Component, plan: Plan) -> Result<Sandbox, StartError> {
+        Sandbox::start(self.0.engines.clone(), component.clone(), plan)
     }
 
     pub(crate) fn config(&self) -> &RuntimeConfig {

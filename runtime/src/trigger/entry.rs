@@ -56,7 +56,7 @@ impl EntryPoint {
         R: ComponentNamedList + Lift,
     {
         let instance = self.linked.instantiate_async(&mut *store).await?;
-        if store.state().task().extension.snapshot.is_some() {
+        if store.state().task().snapshot.is_some() {
             let restore: futures_util::future::BoxFuture<'_, _> =
                 Box::pin(crate::host::snapshot::restore(store, instance));
             restore.await?;

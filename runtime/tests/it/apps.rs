@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::{Request, StatusCode};
 use http_body_util::Full;
 use skep_api::{App, AppComponent, AppRoute, RouteHandler};
-use skep_runtime::{AppPart, ImageFiles, PlanExtension, Sandbox};
+use skep_runtime::{AppPart, ImageFiles, Sandbox};
 
 use crate::bench::{Bench, FORBIDDEN, HERE, Stage};
 use crate::http::{get, send, stage, text};
@@ -32,7 +32,7 @@ async fn start(bench: &Bench, stage: Stage, allowed_hosts: &[&str]) -> Arc<Sandb
         app.routes.push(AppRoute { pattern: pattern.into(), handler });
     }
     let plan = stage.plan("app", &[]);
-    bench.runtime.start_app(&app, parts, plan, PlanExtension::default()).unwrap().into()
+    bench.runtime.start_app(&app, parts, plan).unwrap().into()
 }
 
 #[tokio::test]
@@ -120,7 +120,7 @@ async fn a_command_reaches_only_the_variables_stores_and_hosts_that_it_lists() {
     let start = |stage: Stage| {
         let plan = stage.plan("job", &["scope", "db:5432", "db:80"]);
         let parts = vec![AppPart::new(code.clone(), None)];
-        bench.runtime.start_app(&app, parts, plan, PlanExtension::default())
+        bench.runtime.start_app(&app, parts, plan)
     };
     assert!(start(Stage::default()).err().unwrap().message.contains("SPIN_VARIABLE_HOST"));
 

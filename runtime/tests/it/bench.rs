@@ -53,7 +53,7 @@ impl Bench {
     }
 
     pub(crate) fn start_code(&self, component: &Component, plan: Plan) -> Sandbox {
-        self.runtime.start(component, plan, Default::default()).unwrap()
+        self.runtime.start(component, plan).unwrap()
     }
 
     pub(crate) async fn start_with_large_memory(&self, guest: &str, plan: Plan) -> Sandbox {
@@ -128,14 +128,8 @@ impl Stage {
 
     pub(crate) fn plan(self, name: &str, args: &[&str]) -> Plan {
         let args = [name].iter().chain(args).map(|arg| (*arg).to_owned()).collect();
-        Plan {
-            grant: Grant { args, ..self.grant },
-            files: self.files,
-            dirs: self.dirs,
-            network: self.network,
-            output: self.output,
-            tracer: None,
-        }
+        let plan = Plan::new(Grant { args, ..self.grant }, self.network, self.output);
+        Plan { files: self.files, dirs: self.dirs, ..plan }
     }
 }
 

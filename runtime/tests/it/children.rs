@@ -4,9 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{Bytes, EntryScript};
-use skep_runtime::{
-    CapturedOutput, Child, ChildRequest, Outcome, PlanExtension, Sandbox, ShellCode,
-};
+use skep_runtime::{CapturedOutput, Child, ChildRequest, Outcome, Sandbox, ShellCode};
 
 use crate::bench::{Bench, LIMIT, Lines};
 use crate::http;
@@ -25,14 +23,17 @@ fn words(line: &str) -> Vec<String> {
 }
 
 impl Rig {
-    async fn start(bench: &Bench, guest: &str, acts: &str, extension: PlanExtension) -> Self {
+    async fn start(bench: &Bench, guest: &str, acts: &str, script: Option<EntryScript>) -> Self {
         let mut stage = http::stage();
         stage.grant.env = vec![("OF".into(), "task".into())];
         stage.grant.limits.memory = Bytes::mib(64);
         stage.grant.pids = Some(4);
         let (log, shell) = (stage.output.clone(), bench.component("parent").await.into());
-        let plan = stage.plan(guest, &Vec::from_iter(acts.split_whitespace()));
-        let sandbox = bench.runtime.start(&bench.component(guest).await, plan, extension);
+        let mut plan = stage.plan(guest, &Vec::from_iter(acts.split_whitespace()));
+        if let Some(script) = script {
+            plan.entry_script = Some(Arc::new((script, bench.component("parent").await.into())));
+        }
+        let sandbox = bench.runtime.start(&bench.component(guest).await, plan);
         Self { sandbox: Arc::new(sandbox.unwrap()), log, shell }
     }
 
@@ -42,11 +43,7 @@ impl Rig {
             server: server.iter().map(|line| words(line)).collect(),
             ..Default::default()
         };
-        let extension = PlanExtension {
-            entry_script: Some(Arc::new((script, bench.component("parent").await.into()))),
-            ..Default::default()
-        };
-        Self::start(bench, guest, "print unchanged", extension).await
+        Self::start(bench, guest, "print unchanged", Some(script)).await
     }
 
     fn request(&self, acts: &str) -> (ChildRequest, Arc<CapturedOutput>) {
@@ -88,7 +85,7 @@ async fn until(holds: impl Fn() -> bool) {
 async fn a_child_shares_its_tasks_files_and_has_its_own_command_streams_and_code() {
     let bench = Bench::new();
     let acts = format!("write /tmp/note {IDLE}");
-    let rig = Rig::start(&bench, "parent", &acts, PlanExtension::default()).await;
+    let rig = Rig::start(&bench, "parent", &acts, None).await;
     rig.log.wait_for("ready").await;
     for (acts, expected) in [
         (
@@ -149,7 +146,7 @@ async fn children_are_limited_and_end_with_their_handle_or_their_task() {
 async fn a_greedy_child_ends_instead_of_its_server() {
     let bench = Bench::new();
     let acts = "await /tmp/go grow 40 print grown await /never";
-    let rig = Rig::start(&bench, "parent", acts, PlanExtension::default()).await;
+    let rig = Rig::start(&bench, "parent", acts, None).await;
     let out_of_memory = Outcome::OutOfMemory { limit: Bytes::mib(64) };
     assert_eq!(ended(rig.spawn("grow 64", "").await.0.wait()).await, out_of_memory);
     let (modest, _) = rig.spawn("signal", "subscribed").await;
@@ -163,7 +160,7 @@ async fn a_greedy_child_ends_instead_of_its_server() {
 #[tokio::test]
 async fn a_handlers_child_reaches_it_on_any_port_but_cannot_run_it() {
     let bench = Bench::new();
-    let rig = Rig::start(&bench, "rt-http", "", PlanExtension::default()).await;
+    let rig = Rig::start(&bench, "rt-http", "", None).await;
     assert_eq!(rig.run("kind get 127.0.0.1:3000").await, "ComponentKind::Other\nHTTP/1.0 200\n");
     assert_eq!(rig.run("get 0.0.0.0:3000 get [::]:3000").await, "HTTP/1.0 200\n".repeat(2));
     assert!(rig.run("run").await.starts_with("the task's component is not a command"));

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use skep_api::{Bytes, SecretBytes};
-use skep_runtime::{
-    DiskReserve, FileData, Outcome, PlanDir, PlanExtension, PlanFile, Space, WritableLayer,
-};
+use skep_runtime::{DiskReserve, FileData, Outcome, Plan, PlanDir, PlanFile, Space, WritableLayer};
 
 use crate::bench::{Bench, LIMIT, Stage};
 use crate::files::{file, memory, volume};
@@ -92,11 +90,10 @@ async fn check_escapes(bench: &Bench, layer: Option<Arc<WritableLayer>>, allowed
         ],
         ..Stage::default()
     };
-    let (output, mut extension) = (stage.output.clone(), PlanExtension::default());
-    extension.layer = layer;
+    let output = stage.output.clone();
+    let plan = Plan { layer, ..stage.plan("rt-escape", &["files"]) };
     let component = bench.component("rt-escape").await;
-    let sandbox =
-        bench.runtime.start(&component, stage.plan("rt-escape", &["files"]), extension).unwrap();
+    let sandbox = bench.runtime.start(&component, plan).unwrap();
     let outcome = tokio::time::timeout(LIMIT, sandbox.wait()).await.unwrap();
     let text = output.text();
     assert_eq!(outcome, Outcome::Exited(0), "{text}");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use skep_api::{App, AppComponent, AppRoute, Bytes, Limits, RouteHandler};
-use skep_runtime::{AppPart, Outcome, PlanExtension, Sandbox};
+use skep_runtime::{AppPart, Outcome, Sandbox};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::bench::{Bench, LIMIT};
@@ -66,7 +66,7 @@ async fn an_idle_instance_makes_way_for_one_that_grows(bench: &Bench) {
     stage.grant.limits = Limits { memory: Bytes::mib(24), requests: 1, ..Limits::default() };
     let parts = Vec::from([(); 2].map(|()| AppPart::new(code.clone(), None)));
     let plan = stage.plan("app", &[]);
-    let app = bench.runtime.start_app(&app, parts, plan, PlanExtension::default());
+    let app = bench.runtime.start_app(&app, parts, plan);
     let app = Arc::new(app.unwrap());
     assert_eq!([served(&app).await, served(&app).await], ["1", "2"]);
     assert_eq!(get(&app, "/greedy").await.0, StatusCode::OK);

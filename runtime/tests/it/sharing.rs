@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::{Request, StatusCode};
 use http_body_util::BodyExt;
 use skep_api::{App, AppComponent, AppRoute, Bytes, Limits, RouteHandler};
-use skep_runtime::{AppPart, Component, HttpBody, Outcome, PlanExtension, Sandbox, Visit};
+use skep_runtime::{AppPart, Component, HttpBody, Outcome, Sandbox, Visit};
 use tokio::time::timeout;
 use wasmtime_wasi_http::p2::body::{HostOutgoingBody, StreamContext};
 
@@ -195,8 +195,7 @@ async fn the_components_of_an_app_take_turns_with_its_memory(rig: &Rig) {
     let stage = stage(ONE_INSTANCE);
     let log = stage.output.clone();
     let parts = Vec::from([(); 2].map(|()| AppPart::new(rig.code.clone(), None)));
-    let app =
-        rig.bench.runtime.start_app(&app, parts, stage.plan("app", &[]), PlanExtension::default());
+    let app = rig.bench.runtime.start_app(&app, parts, stage.plan("app", &[]));
     let app = Arc::new(app.unwrap());
     let (front, _) = Open::hold(&app).await;
     assert_eq!(get(&app, "/get/self.alt/served").await.1, "200: 3", "it calls its own instance");

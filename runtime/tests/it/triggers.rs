@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use skep_api::{App, AppComponent, AppRoute, Probe, RouteHandler, WorkloadKind};
-use skep_runtime::{AppPart, PlanExtension, trigger_names};
+use skep_runtime::{AppPart, trigger_names};
 
 use crate::bench::{Bench, Stage};
 use crate::http::{get, stage};
@@ -38,7 +38,7 @@ async fn an_app_is_refused_if_its_trigger_cannot_invoke_a_component() {
     app.routes.push(AppRoute { pattern: "/...".into(), handler: RouteHandler::Component(0) });
     let parts = vec![AppPart::new(code, None)];
     let plan = Stage::default().plan("job", &[]);
-    let started = bench.runtime.start_app(&app, parts, plan, PlanExtension::default());
+    let started = bench.runtime.start_app(&app, parts, plan);
     assert_eq!(
         started.err().unwrap().message,
         "component `job` has the `http` trigger but does not export its interface"

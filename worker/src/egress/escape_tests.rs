@@ -81,8 +81,8 @@ async fn run(args: &[&str], network: TaskNetwork) -> Vec<String> {
     let grant = Grant { args, ..Grant::default() };
     let (files, dirs) = (Vec::new(), Vec::new());
     let network = Arc::new(network);
-    let plan = Plan { grant, files, dirs, network, output: output.clone(), tracer: None };
-    let sandbox = runtime.start(&component, plan, Default::default()).expect("starts");
+    let plan = Plan { files, dirs, ..Plan::new(grant, network, output.clone()) };
+    let sandbox = runtime.start(&component, plan).expect("starts");
     let outcome = tokio::time::timeout(LIMIT, sandbox.wait()).await.expect("it ends");
     let lines = output.0.lock().clone();
     assert_eq!(outcome, Outcome::Exited(0), "{lines:#?}");

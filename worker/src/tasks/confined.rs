@@ -13,7 +13,7 @@ use skep_api::{
 use skep_images::RunnableImage;
 use skep_runtime::{
     Child, ChildRequest, ConfinedImage, ConfinedRequestPermit, ConfinedSandbox, FileTree, HttpBody,
-    Outcome, Plan, PlanExtension, SandboxStats, Snapshot, TenantRuntime,
+    Outcome, Plan, SandboxStats, Snapshot, TenantRuntime,
 };
 use skep_worker_core::Usage;
 
@@ -99,14 +99,10 @@ impl Ready for Prepared {
         self.image.defaults.is_interpreter() && self.kind().takes_requests()
     }
 
-    fn start(
-        &self,
-        mut plan: Plan,
-        mut extension: PlanExtension,
-    ) -> Result<Arc<dyn Running>, Error> {
-        super::plan::apply_image(&self.image, &mut plan, &mut extension)?;
-        extension.snapshot.clone_from(&self.snapshot);
-        Ok(Arc::new(self.tenant.start(self.code.clone(), plan, extension)?))
+    fn start(&self, mut plan: Plan) -> Result<Arc<dyn Running>, Error> {
+        super::plan::apply_image(&self.image, &mut plan)?;
+        plan.snapshot.clone_from(&self.snapshot);
+        Ok(Arc::new(self.tenant.start(self.code.clone(), plan)?))
     }
 }
 

@@ -17,7 +17,7 @@ use skep_api::{
 use skep_images::{ImageStore, RunnableImage, RunnablePart};
 use skep_runtime::{
     AppPart, Child, ChildRequest, Component, FileTree, HttpBody, ImageFiles, Outcome, Plan,
-    PlanExtension, Runtime, Sandbox, SandboxStats, ShellCode, Snapshot, TenantRuntime, Tenants,
+    Runtime, Sandbox, SandboxStats, ShellCode, Snapshot, TenantRuntime, Tenants,
 };
 pub(crate) use skep_store::Stream;
 use skep_worker_core::Usage;
@@ -113,7 +113,7 @@ pub(crate) trait Ready: Send + Sync {
     }
 
     /// Starts it with its granted resources.
-    fn start(&self, plan: Plan, extension: PlanExtension) -> Result<Arc<dyn Running>, Error>;
+    fn start(&self, plan: Plan) -> Result<Arc<dyn Running>, Error>;
 }
 
 /// A running task. Dropping it kills it.
@@ -432,25 +432,21 @@ impl Ready for Compiled {
         self.parts.iter().any(|part| part.0.is_baseline())
     }
 
-    fn start(
-        &self,
-        mut plan: Plan,
-        mut extension: PlanExtension,
-    ) -> Result<Arc<dyn Running>, Error> {
+    fn start(&self, mut plan: Plan) -> Result<Arc<dyn Running>, Error> {
         if plan.grant.tenant.is_some() {
             return Err(Error::internal("the task's stack was given to a tenant while it started"));
         }
-        super::plan::apply_image(&self.image, &mut plan, &mut extension)?;
-        extension.image_owner = Some(self.image.clone());
+        super::plan::apply_image(&self.image, &mut plan)?;
+        plan.image_owner = Some(self.image.clone());
         if let Some(app) = &self.image.app {
             let parts = self.parts.iter().cloned().map(|(code, files)| AppPart::new(code, files));
-            return Ok(Arc::new(self.runtime.start_app(app, parts.collect(), plan, extension)?));
+            return Ok(Arc::new(self.runtime.start_app(app, parts.collect(), plan)?));
         }
         let (component, files) = &self.parts[0];
         component.check_policy(&plan.grant)?;
-        extension.image_files.clone_from(files);
-        extension.snapshot.clone_from(&self.snapshot);
-        Ok(Arc::new(self.runtime.start(component, plan, extension)?))
+        plan.image_files.clone_from(files);
+        plan.snapshot.clone_from(&self.snapshot);
+        Ok(Arc::new(self.runtime.start(component, plan)?))
     }
 }
 

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use skep_api::{Assignment, Bytes, DirGrant, DirSource, Error, FileGrant, FileSource};
 use skep_images::RunnableImage;
 use skep_runtime::{
-    DiskReserve, FileData, Plan, PlanDir, PlanDirSource, PlanExtension, PlanFile, Space,
-    TemplateInputs, WritableLayer,
+    DiskReserve, FileData, Plan, PlanDir, PlanDirSource, PlanFile, Space, TemplateInputs,
+    WritableLayer,
 };
 use skep_worker_core::WantedSet;
 
@@ -51,12 +51,8 @@ pub(super) fn hosts(task: &Assignment) -> Vec<(String, IpAddr)> {
 }
 
 /// Adds what a task's image contributes: its defaults and its directory layer.
-pub(super) fn apply_image(
-    image: &RunnableImage,
-    plan: &mut Plan,
-    extension: &mut PlanExtension,
-) -> Result<(), Error> {
-    extension.interpreter = image.defaults.interpreter_kind(&plan.grant);
+pub(super) fn apply_image(image: &RunnableImage, plan: &mut Plan) -> Result<(), Error> {
+    plan.interpreter = image.defaults.interpreter_kind(&plan.grant);
     image.defaults.apply(&mut plan.grant);
     // As in Docker, a variable of the service or the image wins.
     if plan.grant.env.iter().all(|(name, _)| name != "HOSTNAME") {

@@ -277,7 +277,7 @@ impl Ready for FakeReady {
         self.kind
     }
 
-    fn start(&self, plan: Plan, _: skep_runtime::PlanExtension) -> Result<Arc<dyn Running>, Error> {
+    fn start(&self, plan: Plan) -> Result<Arc<dyn Running>, Error> {
         let run = FakeRun::new(None, Some(plan));
         run.ail(self.ails);
         self.runs.lock().push(run.clone());

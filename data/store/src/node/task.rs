@@ -13,7 +13,7 @@ use skep_api::{
     excerpt,
 };
 use skep_runtime::{
-    KeyPage, KeyValueStore, Output, OutputStream, PlanExtension, SqlConnection, SqlRows, SqlValue,
+    KeyPage, KeyValueStore, Output, OutputStream, Plan, SqlConnection, SqlRows, SqlValue,
     StoreError, StoreResult, Stores,
 };
 use skep_wire::pb::sql_value::Value;
@@ -88,12 +88,7 @@ struct SqlState {
 
 impl NodeStores {
     /// Adds the stores of `task` to its plan.
-    pub fn grant(
-        self: &Arc<Self>,
-        task: &Assignment,
-        log: &Arc<dyn Output>,
-        mut extension: PlanExtension,
-    ) -> PlanExtension {
+    pub fn grant(self: &Arc<Self>, task: &Assignment, plan: &mut Plan) {
         let limit = Some(task.grant.limits.memory.0).filter(|limit| *limit > 0);
         let client = Client {
             node: self.clone(),
@@ -101,14 +96,13 @@ impl NodeStores {
             service: task.service,
             memory_bytes: limit.unwrap_or(MEMORY_BYTES_MAX),
             declared: task.grant.stores.keys().cloned().collect(),
-            log: Arc::downgrade(log),
+            log: Arc::downgrade(&plan.output),
             undeclared: Once::new(),
             creating: tokio::sync::Mutex::default(),
             calls: Semaphore::new(CALLS_MAX),
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
         };
-        extension.stores = Some(Arc::new(TaskStores(Arc::new(client))));
-        extension
+        plan.stores = Some(Arc::new(TaskStores(Arc::new(client))));
     }
 }
 

@@ -21,14 +21,14 @@ use crate::confined::protocol::{
     Command, Directory, Ending, Event, LayerSpec, MountSource, MountSpec, Status, TaskSpec,
 };
 use crate::confined::relay;
-use crate::host::backends::{Daemon, proxies};
+use crate::host::backends::{Daemon, add_proxies};
 use crate::host::snapshot::{SavedMemory, Snapshot};
 use crate::os::channel::{Blob, Stream};
 use crate::trigger::http::plain;
 use crate::{
     AppPart, FileData, ImageFiles, LINE_MAX, Outcome, Output, OutputStream, Plan, PlanDir,
-    PlanDirSource, PlanExtension, PlanFile, Runtime, Sandbox, Space, Visit, WritableLayer,
-    give_back_memory, lock_secret,
+    PlanDirSource, PlanFile, Runtime, Sandbox, Space, Visit, WritableLayer, give_back_memory,
+    lock_secret,
 };
 
 /// How often a task's counters are reported, if they have changed.
@@ -88,21 +88,16 @@ async fn start(
     let others = serde_json::from_str(&spec.grant_json)
         .map_err(|error| Error::internal(format!("invalid grant: {error}")))?;
     let TaskSpec { args, env, cwd, limits, open_stdin, instance_reuse, .. } = spec;
-    let plan = Plan {
-        grant: Grant { args, env, cwd, limits, open_stdin, instance_reuse, ..others },
-        files,
-        dirs: dirs.collect::<Result<_, _>>().map_err(cannot_mount)?,
-        network: Arc::new(client),
-        output: control.clone(),
-        tracer: None,
-    };
+    let grant = Grant { args, env, cwd, limits, open_stdin, instance_reuse, ..others };
     let daemon: Arc<dyn Daemon> = Arc::new(client);
     let kind = |serves| if serves { WorkloadKind::Http } else { WorkloadKind::Command };
     let console = |terminals| Arc::new(Proxy { client, control: control.clone(), terminals }) as _;
     let saved = spec.snapshot.and_then(|(name, len)| {
         Some(SavedMemory { file: std::fs::File::open(name).ok()?, len, link: None })
     });
-    let mut extension = PlanExtension {
+    let mut plan = Plan {
+        files,
+        dirs: dirs.collect::<Result<_, _>>().map_err(cannot_mount)?,
         snapshot: spec.interpreter_serves.map(|_| Snapshot::new(saved)),
         snapshot_modules: spec.snapshot_modules,
         entry_script,
@@ -110,15 +105,16 @@ async fn start(
         layer: spec.layer.map(|spec| layer(client, spec)).transpose().map_err(cannot_mount)?,
         template_inputs: spec.template_inputs,
         interpreter: spec.interpreter_serves.map(kind),
-        ..proxies(&daemon)
+        ..Plan::new(grant, Arc::new(client), control.clone())
     };
+    add_proxies(&mut plan, &daemon);
     if let Some(app) = &spec.app {
-        return runtime.start_app(app, parts, plan, extension);
+        return runtime.start_app(app, parts, plan);
     }
     let part = parts.pop().ok_or_else(|| Error::invalid("the image has no component"))?;
     part.component.check_policy(&plan.grant)?;
-    extension.image_files = part.files;
-    Ok(runtime.start(&part.component, plan, extension)?)
+    plan.image_files = part.files;
+    Ok(runtime.start(&part.component, plan)?)
 }
 
 fn mount(client: Client, spec: MountSpec) -> std::io::Result<PlanDir> {

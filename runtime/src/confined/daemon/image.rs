@@ -1,6 +1,7 @@
 //! Prepares what a confined process needs to start a task. The daemon never loads a tenant's code.
 
 use std::any::Any;
+use std::mem::take;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,8 +25,8 @@ use crate::os::channel::Stream;
 use crate::os::kernel::{Confinement, DirectoryAccess};
 use crate::sandbox::runtime::CodeSource;
 use crate::{
-    CompileElsewhere, FileData, Output, Plan, PlanDir, PlanDirSource, PlanExtension, PrepareError,
-    ShellCode, Space, Tracer, WritableLayer,
+    CompileElsewhere, FileData, Plan, PlanDir, PlanDirSource, PrepareError, ShellCode, Space,
+    WritableLayer,
 };
 
 /// Sockets beyond a task's limit that the daemon tolerates, because it learns of closes later.
@@ -53,11 +54,9 @@ pub(super) struct Launch {
     pub(super) directories: Vec<Directory>,
     files: Vec<Bytes>,
     pub(super) host: Arc<Host>,
-    /// Holds the backends.
-    pub(super) extension: PlanExtension,
+    /// Without its grant, files and directories.
+    pub(super) plan: Plan,
     pub(super) tree: Arc<Tree>,
-    pub(super) output: Arc<dyn Output>,
-    pub(super) tracer: Option<Arc<dyn Tracer>>,
 }
 
 struct Content(FileData);
@@ -221,25 +220,22 @@ impl ConfinedImage {
 }
 
 impl Launch {
-    pub(super) fn new(
-        image: Arc<ConfinedImage>,
-        plan: Plan,
-        extension: PlanExtension,
-    ) -> Result<Self, Error> {
-        let Plan { grant, files, mut dirs, network, output, tracer } = plan;
+    pub(super) fn new(image: Arc<ConfinedImage>, mut plan: Plan) -> Result<Self, Error> {
+        let (grant, files, mut dirs) =
+            (take(&mut plan.grant), take(&mut plan.files), take(&mut plan.dirs));
         let grant_json = serde_json::to_string(&grant).expect("all map keys are strings");
         let Grant { args, env, cwd, limits, open_stdin, instance_reuse, .. } = grant;
         let mut spaces = Vec::new();
         let mounts = dirs.iter().map(|dir| mount(dir, &mut spaces)).collect::<Result<_, _>>();
-        let layer = extension.layer.as_ref().map(|it| layer(it, &mut spaces)).transpose();
+        let layer = plan.layer.as_ref().map(|it| layer(it, &mut spaces)).transpose();
         let file_specs = files.iter().map(|file| FileSpec {
             path: file.path.clone(),
             mode: file.mode,
             len: file.data.bytes().len(),
             is_secret: matches!(file.data, FileData::Secret(_)),
         });
-        let saved = extension.snapshot.as_ref().and_then(|it| it.saved.as_ref());
-        let entry_script = match extension.entry_script.as_deref() {
+        let saved = plan.snapshot.as_ref().and_then(|it| it.saved.as_ref());
+        let entry_script = match plan.entry_script.as_deref() {
             Some((script, shell)) => Some((script.clone(), shell_part(shell)?.spec.clone())),
             None => None,
         };
@@ -249,24 +245,24 @@ impl Launch {
             cwd,
             limits,
             open_stdin,
-            terminals: extension.console.as_ref().map(|console| console.terminals()),
+            terminals: plan.console.as_ref().map(|console| console.terminals()),
             instance_reuse,
             grant_json,
-            interpreter_serves: extension.interpreter.map(WorkloadKind::takes_requests),
+            interpreter_serves: plan.interpreter.map(WorkloadKind::takes_requests),
             app: image.app.clone(),
             parts: image.parts.iter().map(|part| part.spec.clone()).collect(),
             files: file_specs.collect(),
-            template_inputs: extension.template_inputs.clone(),
+            template_inputs: plan.template_inputs.clone(),
             mounts: mounts.map_err(cannot_start)?,
             layer: layer.map_err(cannot_start)?,
             snapshot: saved.and_then(|it| Some((it.link.as_ref()?.0.clone(), it.len))),
-            snapshot_modules: extension.snapshot_modules.clone(),
+            snapshot_modules: plan.snapshot_modules.clone(),
             entry_script,
         });
         let sockets = (limits.sockets as usize).saturating_add(CLOSING_SOCKETS_MAX);
         let host = Arc::new(Host {
-            network,
-            console: extension.console.clone(),
+            network: plan.network.clone(),
+            console: plan.console.clone(),
             spaces,
             mode_turn: Arc::default(),
             sockets: Semaphore::new(sockets.min(Semaphore::MAX_PERMITS)),
@@ -277,7 +273,7 @@ impl Launch {
         let tree = Arc::new(Tree::new(files.clone(), dirs, "/")?);
         let files = files.into_iter().map(|file| Bytes::from_owner(Content(file.data))).collect();
         let directories = directories(&spec);
-        Ok(Self { image, directories, spec, files, host, extension, tree, output, tracer })
+        Ok(Self { image, directories, spec, files, host, plan, tree })
     }
 
     /// Sends the files, and the code unless the process maps it. The next read notices a closed stream.
@@ -285,7 +281,7 @@ impl Launch {
         for file in &self.files {
             control.write(file.clone()).await;
         }
-        let shell = self.extension.entry_script.as_deref().and_then(|it| shell_part(&it.1).ok());
+        let shell = self.plan.entry_script.as_deref().and_then(|it| shell_part(&it.1).ok());
         for part in self.image.parts.iter().chain(shell) {
             part.send_code(control).await?;
         }

@@ -58,7 +58,7 @@ impl ConfinedRequestPermit {
             return Err(request);
         }
         let (mut head, body) = request.into_parts();
-        let tracer = self.task.launch.tracer.as_ref();
+        let tracer = self.task.launch.plan.tracer.as_ref();
         let traced =
             tracer.and_then(|it| it.begun(&head.method, head.uri.path(), &mut head.headers));
         let lost = || plain(StatusCode::BAD_GATEWAY, "the task was lost before it responded\n");

@@ -22,7 +22,7 @@ use crate::host::files::written::{WRITTEN_FILES_MAX, shorten_path};
 use crate::host::files::{Exchange, Transfer};
 use crate::host::profile::BATCH_BYTES_MAX;
 use crate::os::channel::{Blob, Stream};
-use crate::{FileTree, Outcome, Plan, PlanExtension, SandboxStats, ServeError, trigger};
+use crate::{FileTree, Outcome, Plan, SandboxStats, ServeError, trigger};
 
 /// How long an HTTP task stays loaded without a request.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
@@ -62,14 +62,9 @@ pub(super) struct State {
 
 impl TenantRuntime {
     /// Starts a task. A component that cannot be loaded ends it with [`Outcome::Failed`].
-    pub fn start(
-        &self,
-        image: Arc<ConfinedImage>,
-        plan: Plan,
-        extension: PlanExtension,
-    ) -> Result<ConfinedSandbox, Error> {
+    pub fn start(&self, image: Arc<ConfinedImage>, plan: Plan) -> Result<ConfinedSandbox, Error> {
         let (launch, (state, unsent, outcome, app_loaded)) =
-            (Launch::new(image, plan, extension)?, Default::default());
+            (Launch::new(image, plan)?, Default::default());
         let task =
             Arc::new(Task { runtime: self.clone(), launch, state, unsent, outcome, app_loaded });
         task.load(&mut task.state.lock())?;
@@ -80,7 +75,7 @@ impl TenantRuntime {
 impl ConfinedSandbox {
     /// See [`Sandbox::loaded`](crate::Sandbox::loaded).
     pub async fn loaded(&self) {
-        if self.0.launch.extension.interpreter.is_some() {
+        if self.0.launch.plan.interpreter.is_some() {
             self.0.app_loaded.cancelled().await;
         }
     }
@@ -248,7 +243,7 @@ impl Task {
             process: self.runtime.process(&self.launch.directories)?,
             host: self.launch.host.clone(),
             ended: CancellationToken::new(),
-            backends: Servers::new(&self.launch.extension),
+            backends: Servers::new(&self.launch.plan),
         });
         run.host.spaces.iter().for_each(|(space, _)| space.add_process(&run.process.id));
         run.process.runs.lock().insert(id, Arc::downgrade(&run));
@@ -275,7 +270,7 @@ impl Task {
         loop {
             match tokio::time::timeout(IDLE_CHECK_PERIOD, control.receive()).await {
                 Ok(Some(Event::Line(stream, Blob(text)))) => {
-                    tenant.log(&*self.launch.output, (stream, &text), &mut noticed);
+                    tenant.log(&*self.launch.plan.output, (stream, &text), &mut noticed);
                 }
                 Ok(Some(Event::Output(stream, Blob(bytes)))) => self.show(stream, &bytes).await,
                 Ok(Some(Event::Status(status))) => {
@@ -288,7 +283,7 @@ impl Task {
                 Ok(Some(Event::Ended(ending))) => break self.end(ending.outcome()),
                 Ok(Some(Event::Loaded)) => self.app_loaded.cancel(),
                 Ok(Some(Event::Modules(modules))) => {
-                    if let Some(snapshot) = &self.launch.extension.snapshot {
+                    if let Some(snapshot) = &self.launch.plan.snapshot {
                         modules.into_iter().for_each(|module| snapshot.note(module));
                     }
                 }
@@ -302,7 +297,7 @@ impl Task {
 
     /// Passes output to the console. A user who does not read it cannot keep the task from stopping.
     async fn show(&self, stream: crate::OutputStream, bytes: &[u8]) {
-        let Some(console) = &self.launch.extension.console else { return };
+        let Some(console) = &self.launch.plan.console else { return };
         tokio::select! {
             biased;
             () = console.writable() => {}
@@ -315,7 +310,7 @@ impl Task {
     fn unload_if_idle(&self) -> bool {
         let mut state = self.state.lock();
         let limit =
-            self.launch.extension.interpreter.map_or(IDLE_TIME_MAX, |_| INTERPRETER_IDLE_TIME_MAX);
+            self.launch.plan.interpreter.map_or(IDLE_TIME_MAX, |_| INTERPRETER_IDLE_TIME_MAX);
         let is_idle = state.visits == 0
             && state.transfers == 0
             && !self.unsent.is_closed()

@@ -32,7 +32,7 @@ use crate::host::snapshot::{SavedMemory, Snapshot};
 use crate::os::kernel::Confinement;
 use crate::{
     Connection, Console, DiskReserve, Inbox, Listener, Network, NetworkError, Outcome, Output,
-    OutputStream, Plan, PlanDir, PlanDirSource, PlanExtension, Space,
+    OutputStream, Plan, PlanDir, PlanDirSource, Space,
 };
 
 /// How long a task must have loaded nothing, so that its start is over.
@@ -204,21 +204,14 @@ impl Source {
         let source = PlanDirSource::HostDir(directory, space);
         let sink = Arc::new(Sink(Mutex::new(Some(Vec::new()))));
         let mut plan = Plan {
-            grant: Grant::default(),
-            files: Vec::new(),
             dirs: vec![PlanDir { path: "/deps".to_owned(), source, read_only: true }],
-            network: sink.clone(),
-            output: sink.clone(),
-            tracer: None,
-        };
-        plan.grant.limits.memory = MEMORY_MAX;
-        let extension = PlanExtension {
             interpreter: Some(WorkloadKind::Command),
             console: Some(sink.clone()),
             snapshot_modules: Some(modules.to_vec()),
-            ..PlanExtension::default()
+            ..Plan::new(Grant::default(), sink.clone(), sink.clone())
         };
-        let sandbox = runtime.start(image, plan, extension).map_err(io::Error::other)?;
+        plan.grant.limits.memory = MEMORY_MAX;
+        let sandbox = runtime.start(image, plan).map_err(io::Error::other)?;
         match timeout(TIME_MAX, sandbox.wait()).await? {
             Outcome::Exited(0) => sink.0.lock().take().ok_or(io::ErrorKind::FileTooLarge.into()),
             outcome => Err(io::Error::other(outcome.to_string())),

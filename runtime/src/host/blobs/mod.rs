@@ -237,7 +237,7 @@ impl Container {
 /// The task's bucket, or else its volume.
 fn blobs_of(task: &Task) -> BlobResult<Arc<dyn Blobs>> {
     match task.grant.blobs {
-        Some(_) => task.extension.blobs.clone().ok_or_else(|| "the bucket is not open".to_owned()),
+        Some(_) => task.blobs.clone().ok_or_else(|| "the bucket is not open".to_owned()),
         None => Ok(Arc::new(Volume::of(task.whole_tree.as_ref().unwrap_or(&task.tree))?)),
     }
 }

@@ -279,7 +279,7 @@ impl Invocation {
 impl Task {
     /// Lets it have children. `own` is its component, unless it has several.
     pub(crate) fn allow_children(&self, engines: Arc<Engines>, own: Option<Arc<dyn Program>>) {
-        let is_interpreter = self.extension.interpreter.is_some();
+        let is_interpreter = self.interpreter.is_some();
         let kind = own.as_ref().map_or(ComponentKind::Other, |own| own.kind(is_interpreter));
         let own = own.filter(|_| kind != ComponentKind::Other);
         // As in a container, the task's first process counts too.
@@ -291,7 +291,7 @@ impl Task {
     fn set_command(&mut self, command: Invocation, is_shell: bool) {
         let command = if is_shell { command } else { command.for_component(self) };
         let is_interpreter = !is_shell && self.family.has_interpreter();
-        self.extension.interpreter = is_interpreter.then_some(WorkloadKind::Command);
+        self.interpreter = is_interpreter.then_some(WorkloadKind::Command);
         (self.args, self.env, self.cwd) =
             (command.arguments, command.environment, command.directory);
     }

@@ -116,7 +116,7 @@ impl Files {
     pub(crate) fn of_task(task: &Arc<super::task::Task>) -> Self {
         Self {
             task: Some(task.clone()),
-            guards_databases: task.extension.interpreter.is_some(),
+            guards_databases: task.interpreter.is_some(),
             ..Self::new(task.tree.clone())
         }
     }

@@ -106,7 +106,7 @@ fn export<I: IntoIterator<Item = Message>>(
     resource: Resource,
     scopes: impl FnOnce() -> I,
 ) -> bool {
-    let Some(telemetry) = &task.extension.telemetry else {
+    let Some(telemetry) = &task.telemetry else {
         if !task.has_telemetry_notice.swap(true, Ordering::Relaxed) {
             task.output.line(OutputStream::Stderr, DISCARDED.as_bytes());
         }

@@ -61,7 +61,7 @@ impl Recording {
         ticker.begin();
         let recording = Arc::new(Self {
             profiler: task.profiler.clone(),
-            is_interpreted: task.extension.interpreter.is_some(),
+            is_interpreted: task.interpreter.is_some(),
             ticker,
             began: Instant::now(),
             pending: Mutex::default(),
@@ -148,7 +148,7 @@ fn stack(store: &mut StoreContextMut<'_, StoreData>) -> (Vec<String>, bool) {
         None => {
             let trace = WasmBacktrace::capture(&*store);
             let functions = trace.frames().iter().flat_map(functions_of).take(BACKTRACE_FRAMES_MAX);
-            let lacks_names = store.state().task().extension.interpreter.is_none()
+            let lacks_names = store.state().task().interpreter.is_none()
                 && trace.frames().iter().all(|frame| frame.func_name().is_none());
             // The generated code that initialises or enters any component has no names either.
             (functions.collect(), lacks_names && trace.frames().len() > 2)

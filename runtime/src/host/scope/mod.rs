@@ -11,8 +11,8 @@ use zeroize::Zeroizing;
 
 use self::egress::Egress;
 use self::visibility::{Hidden, Visibility};
+use crate::Plan;
 use crate::host::variables::Variables;
-use crate::{Plan, PlanExtension};
 
 /// The size of all of an app's expanded templates. A short template can repeat a large secret.
 const EXPANDED_MAX: Bytes = Bytes::mib(8);
@@ -31,13 +31,10 @@ pub(crate) struct Scope {
 
 impl Scope {
     /// The scopes of the app's components. Errors never contain the value of a variable.
-    pub(crate) fn resolve_all(
-        app: &App,
-        plan: &Plan,
-        extension: &PlanExtension,
-    ) -> Result<Vec<Arc<Self>>> {
+    pub(crate) fn resolve_all(app: &App, plan: &Plan) -> Result<Vec<Arc<Self>>> {
         let mounts = Vec::from_iter(plan.dirs.iter().map(|dir| dir.path.as_str()));
-        let visibility = Visibility::new(app, &plan.files, &mounts, &plan.grant, extension)?;
+        let visibility =
+            Visibility::new(app, &plan.files, &mounts, &plan.grant, &plan.template_inputs)?;
         let service = Variables { env: &plan.grant.env, files: &plan.files };
         let mut templates = Templates { app, service, bytes: 0 };
         let scopes = app.components.iter().enumerate().map(|(index, component)| {

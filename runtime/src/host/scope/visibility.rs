@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_api::{App, Grant, Result};
 
 use crate::host::variables::file_name;
-use crate::{PlanExtension, PlanFile};
+use crate::{PlanFile, TemplateInputs};
 
 /// The parts of a task's plan that one component does not see.
 pub(crate) struct Hidden {
@@ -43,7 +43,7 @@ pub(super) struct Visibility<'a> {
     files: &'a [PlanFile],
     mounts: &'a [&'a str],
     grant: &'a Grant,
-    extension: &'a PlanExtension,
+    templates: &'a BTreeMap<usize, TemplateInputs>,
     readers: BTreeMap<String, BTreeSet<usize>>,
 }
 
@@ -54,12 +54,12 @@ impl<'a> Visibility<'a> {
         files: &'a [PlanFile],
         mounts: &'a [&'a str],
         grant: &'a Grant,
-        extension: &'a PlanExtension,
+        templates: &'a BTreeMap<usize, TemplateInputs>,
     ) -> Result<Self> {
         let paths: Vec<_> =
             files.iter().map(|file| file.path.as_str()).chain(mounts.iter().copied()).collect();
         grant.exposed_files.iter().try_for_each(|entry| entry.check(app, &paths))?;
-        Ok(Self { app, files, mounts, grant, extension, readers: app.variable_readers() })
+        Ok(Self { app, files, mounts, grant, templates, readers: app.variable_readers() })
     }
 
     pub(super) fn hidden_from(&self, index: usize) -> Hidden {
@@ -89,7 +89,7 @@ impl<'a> Visibility<'a> {
 
     /// For each file, whether the app's variables permit the component to see it.
     fn permitted_files(&self, component: usize) -> Vec<bool> {
-        let templates = &self.extension.template_inputs;
+        let templates = self.templates;
         let token = self.grant.llm.as_ref().and_then(|llm| llm.token_path.as_ref());
         let reads_file = |file: usize| {
             let file = self.files.get(file)?;
@@ -131,7 +131,7 @@ mod tests {
     use skep_api::{AppComponent, AppVariable, Digest, FileExposure};
 
     use super::*;
-    use crate::{FileData, TemplateInputs};
+    use crate::FileData;
 
     const PATHS: [&str; 8] = [
         "/run/secrets/key",
@@ -177,10 +177,9 @@ mod tests {
             (6, TemplateInputs { files: [7].into(), env: [0].into() }),
         ]
         .into();
-        let extension = PlanExtension { template_inputs, ..Default::default() };
         let mounts = ["/data", "/tmp"];
-        let hidden =
-            Visibility::new(&app(), &files, &mounts, &grant, &extension)?.hidden_from(component);
+        let hidden = Visibility::new(&app(), &files, &mounts, &grant, &template_inputs)?
+            .hidden_from(component);
         let paths = PATHS.iter().enumerate().filter(|(index, _)| !hidden.files.contains(index));
         let names = names.into_iter().filter(|name| !hidden.env.contains(*name));
         let mounts = mounts.into_iter().filter(|path| !hidden.mounts.contains(*path));

@@ -84,20 +84,11 @@ fn addr(port: u16) -> SocketAddr {
 
 fn task() -> Arc<Task> {
     let grant = Grant { limits: Limits { sockets: 4, ..Limits::default() }, ..Grant::default() };
-    let plan = Plan {
-        grant,
-        files: Vec::new(),
-        dirs: Vec::new(),
-        network: Arc::<FakeNetwork>::default(),
-        output: Arc::<FakeNetwork>::default(),
-        tracer: None,
-    };
+    let plan = Plan::new(grant, Arc::<FakeNetwork>::default(), Arc::<FakeNetwork>::default());
     let executor = Executor::new(1, Ticker::default()).unwrap();
     let account = executor.account(Share::new(NanoCpus(0), NanoCpus(0)));
     let memory = MemoryBudget::standalone(skep_api::Bytes(u64::MAX));
-    Arc::new(
-        Task::new(plan, Default::default(), account, memory, StopSignals::default()).ok().unwrap(),
-    )
+    Arc::new(Task::new(plan, account, memory, StopSignals::default()).ok().unwrap())
 }
 
 #[derive(Debug, Clone, Copy)]

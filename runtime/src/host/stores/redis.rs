@@ -39,7 +39,7 @@ struct RedisStore {
 
 /// The task's stores, with those that its grant places in Redis served from there.
 pub(in crate::host) fn with_redis(task: &Task) -> Option<Arc<dyn Stores>> {
-    let others = task.extension.stores.clone()?;
+    let others = task.stores.clone()?;
     let declared = task.grant.stores.iter();
     let in_redis = declared
         .filter_map(|(label, spec)| Some((label, spec.redis.as_ref()?)))

@@ -108,7 +108,7 @@ pub(super) fn open(state: &mut State, (name,): (String,)) -> Call<StoreResult<Co
         if task.scope.as_ref().is_some_and(|scope| !scope.databases.contains(&name)) {
             return Err(StoreError::AccessDenied);
         }
-        task.extension.stores.as_ref().ok_or(StoreError::NoSuchStore)?.open_sql(&name).await
+        task.stores.as_ref().ok_or(StoreError::NoSuchStore)?.open_sql(&name).await
     })
 }
 

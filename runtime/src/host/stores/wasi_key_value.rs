@@ -79,7 +79,7 @@ pub(super) fn open(state: &mut State, (name,): (String,)) -> Call<StoreResult<Bu
         if task.scope.as_ref().is_some_and(|scope| !scope.key_value_stores.contains(&name)) {
             return Err(StoreError::AccessDenied);
         }
-        task.extension.stores.as_ref().ok_or(StoreError::NoSuchStore)?.open_key_value(&name).await
+        task.stores.as_ref().ok_or(StoreError::NoSuchStore)?.open_key_value(&name).await
     })
 }
 

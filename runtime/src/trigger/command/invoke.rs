@@ -71,7 +71,7 @@ async fn call(
 }
 
 async fn print(task: &Task, stream: OutputStream, mut line: String) {
-    let Some(console) = &task.extension.console else { return };
+    let Some(console) = &task.console else { return };
     line.push('\n');
     for piece in line.as_bytes().chunks(WRITE_MAX) {
         console.writable().await;

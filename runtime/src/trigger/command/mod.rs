@@ -161,9 +161,7 @@ async fn run(command: &Export, task: &Arc<Task>, instantiations: &Durations) -> 
     if let Some(call) = &task.grant.invoke {
         return Box::pin(invoke::run(command, &mut store, task, call)).await;
     }
-    if let Some((modules, linked)) =
-        task.extension.snapshot_modules.as_ref().zip(command.component())
-    {
+    if let Some((modules, linked)) = task.snapshot_modules.as_ref().zip(command.component()) {
         let created = Box::pin(snapshot::create(&mut store, linked, modules)).await;
         return created
             .map_or_else(|it| trap::outcome(store.state(), &it), |()| Outcome::Exited(0));

@@ -54,7 +54,7 @@ impl Guests {
         let args = [&[guest], args].concat().into_iter().map(str::to_owned).collect();
         let (files, dirs, output) = (Vec::new(), Vec::new(), Arc::<Said>::default());
         let grant = Grant { args, ..Grant::default() };
-        let plan = Plan { grant, files, dirs, network, output: output.clone(), tracer: None };
-        (self.runtime.start(&component, plan, Default::default()).expect("starts"), output)
+        let plan = Plan { files, dirs, ..Plan::new(grant, network, output.clone()) };
+        (self.runtime.start(&component, plan).expect("starts"), output)
     }
 }

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use skep_api::{
     Assignment, Error, ExternalServer, Id, ServerAddress, Task, WorkloadKind, format_duration,
 };
-use skep_runtime::{Listener, Outcome, OutputStream, Pipe, Plan, PlanExtension, SandboxStats};
+use skep_runtime::{Listener, Outcome, OutputStream, Pipe, Plan, SandboxStats};
 use skep_worker_core::Usage;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -66,7 +66,7 @@ impl Ready for Permitted {
         WorkloadKind::Command
     }
 
-    fn start(&self, plan: Plan, _: PlanExtension) -> Result<Arc<dyn Running>, Error> {
+    fn start(&self, plan: Plan) -> Result<Arc<dyn Running>, Error> {
         let exit = self.outside.exit_of(self.task);
         let exit = exit.ok_or_else(|| Error::internal("the task has no egress"))?;
         let mut listeners = Vec::new();

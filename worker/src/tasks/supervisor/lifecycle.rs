@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{Assignment, Error, HealthGrant, Id, Task, TaskState, Verdict, WorkloadKind};
-use skep_runtime::{Outcome, Output, Plan, PlanExtension};
+use skep_runtime::{Outcome, Output, Plan};
 use skep_worker_core::{Cause, Pressure, Run, shortened_grace};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -136,17 +136,17 @@ impl<E: Engine> Supervisor<E> {
         let mut grant = super::schedules::grant(&self.schedules, task);
         grant.open_stdin &= !task.grant.streams.is_some_and(|streams| streams.has_input);
         (grant.hostname, grant.triggers) = (plan::hostname(task), self.wanted.triggers(id));
-        let plan = Plan { grant, files, dirs, network, output, tracer };
+        let plan = Plan { files, dirs, tracer, ..Plan::new(grant, network, output) };
         let plan = self.parts.fabric.outside().with_upstreams(plan, id, &self.wanted);
-        let extension = bucket::open(&plan, &self.wanted).map(|blobs| {
+        let started = bucket::open(&plan, &self.wanted).and_then(|blobs| {
             let attached = attachment.as_ref().map(|user| user.console());
-            let mut extension =
-                PlanExtension { template_inputs, blobs, telemetry, layer, ..Default::default() };
-            extension.console = console.as_ref().and_then(|it| it.console(kind)).or(attached);
-            extension.entry_script = in_shell.entry_script;
-            self.parts.stores.grant(task, &plan.output, extension)
+            let mut plan = Plan { template_inputs, blobs, telemetry, layer, ..plan };
+            plan.console = console.as_ref().and_then(|it| it.console(kind)).or(attached);
+            plan.entry_script = in_shell.entry_script;
+            self.parts.stores.grant(task, &mut plan);
+            ready.start(plan)
         });
-        match extension.and_then(|extension| ready.start(plan, extension)) {
+        match started {
             Ok(running) => {
                 if kind.takes_requests() {
                     member.serve_http(running.clone());
