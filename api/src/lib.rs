@@ -96,7 +96,9 @@ pub use service::host::{
 };
 pub use service::llm::LlmEndpoint;
 pub use service::logging::{LogFiles, LogGrant};
-pub use service::options::{OptionChange, PlacementStrategy, ServiceOption, ServiceOptions};
+pub use service::options::{
+    OptionChange, PlacementStrategy, ServiceLabels, ServiceOption, ServiceOptions,
+};
 pub use service::rollout::{LatestRequests, Portion, RequestOutcomes, RolloutStage};
 pub use service::route::{
     BasicAuth, ClientNetworks, Maintenance, PasswordFile, PasswordHash, PasswordScheme, RateLimit,

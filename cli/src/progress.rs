@@ -207,7 +207,7 @@ impl<'a> Waiter<'a> {
             lines.push(Line::notice("verify", text));
             return None;
         }
-        let is_migration = (self.is_awaited || service.spec.runs_before_update())
+        let is_migration = (self.is_awaited || service.spec.options().runs_before_update)
             && service.spec.task.restart.condition != RestartCondition::Any;
         let slots = current::by_slot(service, tasks);
         if is_migration && slots.values().any(|task| task.status.state == TaskState::Running) {

@@ -52,7 +52,7 @@ pub(crate) async fn run(client: &Client, verb: args::Route) -> CliResult<()> {
 async fn declared(client: &Client) -> CliResult<BTreeMap<String, (String, Vec<RouteSpec>)>> {
     let mut all = BTreeMap::new();
     for service in queries::services(client, vec![RouteSpec::LABEL.to_owned()]).await? {
-        let routes = RouteSpec::declared(&service.spec.labels);
+        let routes = service.spec.options().routes.clone();
         all.insert(service.id.to_string(), (service.spec.name.clone(), routes));
     }
     Ok(all)

@@ -171,7 +171,7 @@ async fn ps(client: &Client, args: &TaskListArgs, services: &[String]) -> CliRes
         if let Some(asleep) = asleep(&service) {
             out::note(&format!("{} is {asleep}", service.spec.name));
         }
-        if service.spec.is_scheduled() || service.spec.stays_on_disconnect() {
+        if service.spec.is_scheduled() || service.spec.options().stays_on_disconnect {
             let waits = Waits::of_service(client, &service.id.to_string()).await?;
             print_notes(&service.spec.name, &waits);
         }

@@ -24,7 +24,7 @@ pub(crate) fn created(args: &ServiceCreate) -> CliResult<ServiceSpec> {
     let mut spec = ServiceSpec {
         // Managers name a service that has no name.
         name: args.name.clone().unwrap_or_default(),
-        labels: flags::labels(&args.labels),
+        labels: flags::labels(&args.labels).into(),
         mode: mode::created(&args.mode, &args.scalars.counts)?,
         ..ServiceSpec::default()
     };

@@ -167,7 +167,7 @@ impl LocalManager for Local {
     fn check_file_write(&self, caller: Caller, task: Id<skep_api::Task>) -> Result<()> {
         let view = self.manager.view();
         let spec = view.task(task).and_then(|it| view.spec_of(it));
-        let is_ordinary = spec.is_none_or(|it| skep_api::DockerApi::role(it).is_none());
+        let is_ordinary = spec.is_none_or(|it| it.options().docker_api.is_none());
         if is_ordinary || self.manager.rights_of(caller)?.0 == skep_api::Role::Admin {
             return Ok(());
         }

@@ -47,8 +47,7 @@ impl BackupPlan {
     }
 
     /// The volume names in `backup_volumes`, as the user wrote them.
-    pub fn chosen_volumes(labels: &BTreeMap<String, String>) -> Vec<String> {
-        let value = labels.get(Self::VOLUMES_LABEL).map_or("", String::as_str);
+    pub(crate) fn parse_volumes(value: &str) -> Vec<String> {
         entries(value).map(str::to_owned).collect()
     }
 

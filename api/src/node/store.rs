@@ -88,11 +88,6 @@ impl StoreSpec {
         self.redis.as_ref().is_some_and(|server| server.uses_tls)
     }
 
-    /// The stores that the labels of an admitted service declare.
-    pub fn declared(labels: &BTreeMap<String, String>) -> BTreeMap<String, Self> {
-        labels.get(Self::OPTION).and_then(|value| Self::parse_all(value).ok()).unwrap_or_default()
-    }
-
     /// Parses the value of the option. Errors never repeat a URL, which could hold a password.
     pub fn parse_all(value: &str) -> Result<BTreeMap<String, Self>> {
         let invalid = |rule: String| Error::invalid(format!("label {}: {rule}", Self::OPTION));

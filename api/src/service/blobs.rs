@@ -27,11 +27,6 @@ pub struct BlobBucket {
 impl BlobBucket {
     pub const LABEL: &'static str = "skep.blobs";
 
-    /// The bucket of a service with these labels, if they have a valid one.
-    pub fn declared(labels: &BTreeMap<String, String>) -> Option<Self> {
-        Self::parse(labels.get(Self::LABEL)?).ok()
-    }
-
     /// Parses the label's value. Errors repeat no value, because one may contain a password.
     pub fn parse(text: &str) -> Result<Self> {
         let invalid = |rule: &str| Error::invalid(format!("label {}: {rule}", Self::LABEL));

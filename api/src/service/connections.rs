@@ -56,11 +56,6 @@ impl ConnectionSettings {
         Ok(all)
     }
 
-    /// The settings in an admitted service's labels.
-    pub fn declared(labels: &BTreeMap<String, String>) -> Vec<Self> {
-        labels.get(Self::LABEL).and_then(|text| Self::parse_all(text).ok()).unwrap_or_default()
-    }
-
     /// Whether they apply to a server, whose `host` is a name or an IP address without brackets.
     pub fn applies_to(&self, host: &str, port: u16) -> bool {
         let name = host.trim_end_matches('.').to_ascii_lowercase();

@@ -3,9 +3,7 @@
 //! `db:healthy,migrate:completed_successfully,cache` uses full service names; the default condition
 //! is `started`.
 
-use std::collections::BTreeMap;
-
-use crate::{Error, Result, ServiceSpec};
+use crate::{Error, Result};
 
 /// A service that another one waits for before it starts for the first time.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,14 +26,6 @@ pub enum DependencyCondition {
     CompletedSuccessfully,
 }
 
-impl ServiceSpec {
-    /// `skep.before_update`: whether it runs again before each update of the services that wait for
-    /// it to complete.
-    pub fn runs_before_update(&self) -> bool {
-        self.labels.get("skep.before_update").is_some_and(|value| value == "true")
-    }
-}
-
 impl Dependency {
     /// The label.
     pub const LABEL: &'static str = "skep.depends_on";
@@ -53,13 +43,6 @@ impl Dependency {
             )));
         }
         parts.into_iter().map(Self::parse).collect()
-    }
-
-    /// The dependencies in a service's labels. Admission rejects invalid values, so decisions may
-    /// treat them as empty.
-    pub fn of(labels: &BTreeMap<String, String>) -> Vec<Self> {
-        let text = labels.get(Self::LABEL).map_or("", String::as_str);
-        Self::parse_list(text).unwrap_or_default()
     }
 
     fn parse(text: &str) -> Result<Self> {

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::bus::{BusDevice, Unit};
-use crate::{Error, Result, ServiceSpec, excerpt};
+use crate::{Error, Result, excerpt};
 
 /// The ports of one service. Each has an address, and buffers for its connections.
 const DEVICES_MAX: usize = 32;
@@ -79,12 +79,6 @@ impl Device {
             devices.push(device);
         }
         Ok(devices)
-    }
-
-    /// The requests of an admitted service.
-    pub fn of(spec: &ServiceSpec) -> Vec<Self> {
-        let text = spec.labels.get(Self::LABEL);
-        text.and_then(|text| Self::parse_list(text).ok()).unwrap_or_default()
     }
 
     /// `None` for a serial port.

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-use crate::{Caller, Digest, Id, Mount, MountKind, Role, ServiceSpec, Task};
+use crate::{Caller, Digest, Id, Mount, MountKind, Role, Task};
 
 /// The first half of a task's proof. Finding a token whose digest begins so takes 2^128 attempts.
 const PROOF_PREFIX: [u8; 16] = *b"task credential:";
@@ -22,8 +22,8 @@ impl DockerApi {
 
     /// The role that `spec` gives its tasks. It is never `admin`, which could create credentials
     /// that outlive the task.
-    pub fn role(spec: &ServiceSpec) -> Option<Role> {
-        match spec.labels.get(Self::LABEL)?.as_str() {
+    pub(crate) fn parse_role(value: &str) -> Option<Role> {
+        match value {
             "true" => Some(Role::Viewer),
             "operator" => Some(Role::Operator),
             _ => None,

@@ -174,12 +174,6 @@ impl CronRun {
 }
 
 impl TriggerGrant {
-    /// The service label that selects `one` or `all` tasks for each message.
-    pub const DELIVERY_LABEL: &'static str = "skep.message_delivery";
-    /// The service label that sets [`Self::attempts`].
-    pub const ATTEMPTS_LABEL: &'static str = "skep.message_attempts";
-    /// The service label that sets the [time limit](crate::Grant::event_timeout) of handlers.
-    pub const TIMEOUT_LABEL: &'static str = "skep.event_timeout";
     /// The default of [`Self::attempts`], which [outlasts outages](Self::outlasts_outages).
     pub const ATTEMPTS_DEFAULT: u32 = 10;
     /// How long a broker keeps an MQTT session without a connection.

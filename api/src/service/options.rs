@@ -4,17 +4,27 @@
 //! drops unknown fields.
 
 mod declaration;
+mod labels;
 mod reference;
 mod table;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 pub use self::declaration::{OptionChange, ServiceOption};
-use crate::{Result, parse_duration};
+pub use self::labels::ServiceLabels;
+use crate::{
+    BlobBucket, ConnectionSettings, Dependency, Destination, Device, FileExposure, LlmEndpoint,
+    Result, Role, RouteSpec, Schedule, StaticFiles, StoreSpec, UpdateWindow, Upstream,
+    parse_duration,
+};
 
-/// Skep's options, parsed from service labels.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Skep's options, decoded from service labels: see [`crate::ServiceSpec::options`].
+///
+/// `autoscale`, `scale_to_zero`, `rollout`, `external`, `libraries` and `middleware` are missing, because
+/// they are read together with other parts of the spec. `Default` lacks the defaults of a service.
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct ServiceOptions {
     /// `skep.start_deadline`: a task that an update created and that is not RUNNING by then counts
     /// as failed; zero is never.
@@ -44,6 +54,63 @@ pub struct ServiceOptions {
     /// `skep.wait_for_task`: how long a client of a published port waits for an available task;
     /// zero refuses it immediately.
     pub wait_for_task: Duration,
+    /// Whether routes and ports lead to the one port on which a task listens.
+    pub any_listener: bool,
+    /// The volumes chosen for backups, as the user named them.
+    pub backup_volumes: Vec<String>,
+    /// Whether it runs again before each update of a service that waits for it to complete.
+    pub runs_before_update: bool,
+    /// The bucket for blobs.
+    pub blobs: Option<BlobBucket>,
+    /// The settings for servers.
+    pub connections: Vec<ConnectionSettings>,
+    /// The services that it waits for.
+    pub depends_on: Vec<Dependency>,
+    /// The devices that each task needs.
+    pub devices: Vec<Device>,
+    /// The tasks' role in the Docker API.
+    pub docker_api: Option<Role>,
+    /// The allowed destinations, unless the service leaves them to the swarm or its tenant. An invalid
+    /// list allows nothing.
+    pub egress: Option<Vec<Destination>>,
+    /// The time limit of a trigger's handler.
+    pub event_timeout: Option<Duration>,
+    /// The secrets and configs that the components of a Spin app see.
+    pub exposed_files: Vec<FileExposure>,
+    /// The names with fixed addresses.
+    pub extra_hosts: Vec<(String, IpAddr)>,
+    /// The size of the writable layer, if stated.
+    pub layer_mib: Option<u32>,
+    /// The endpoint for language models.
+    pub llm: Option<LlmEndpoint>,
+    /// How often a message is tried, if stated.
+    pub message_attempts: Option<u32>,
+    /// Whether every task handles each message of a Redis or MQTT trigger.
+    pub delivers_to_all: bool,
+    /// The routes that it declares.
+    pub routes: Vec<RouteSpec>,
+    /// When a job runs.
+    pub schedule: Option<Schedule>,
+    /// How long a process may stall, if stated.
+    pub stall_timeout: Option<Duration>,
+    /// The directories that the node serves itself.
+    pub static_files: Vec<StaticFiles>,
+    /// Whether running tasks keep their slots while their node is down.
+    pub stays_on_disconnect: bool,
+    /// The declared stores, by label.
+    pub stores: BTreeMap<String, StoreSpec>,
+    /// Whether other tasks reach it only on their own node.
+    pub is_local: bool,
+    /// The lifetime of a task's lock against updates.
+    pub update_lock: Option<Duration>,
+    /// When nodes may switch to a new version.
+    pub update_windows: Vec<UpdateWindow>,
+    /// The servers whose keys the node adds to requests.
+    pub upstreams: Vec<Upstream>,
+    /// Whether a task waits for the node that has its named volumes, if stated.
+    pub requires_volumes: Option<bool>,
+    /// The workers of a process, if stated.
+    pub workers: Option<u32>,
 }
 
 /// How eligible nodes are ranked.
@@ -54,23 +121,6 @@ pub enum PlacementStrategy {
     Spread,
     /// The one with the most memory reserved.
     Binpack,
-}
-
-impl Default for ServiceOptions {
-    fn default() -> Self {
-        Self {
-            start_deadline: Self::START_DEADLINE_DEFAULT,
-            rebalance: false,
-            strategy: PlacementStrategy::Spread,
-            max_concurrency: 0,
-            instance_reuse: None,
-            open_stdin: false,
-            keep_versions: Self::KEEP_VERSIONS_DEFAULT,
-            offline_secrets: None,
-            proxy_protocol: false,
-            wait_for_task: Self::WAIT_FOR_TASK_DEFAULT,
-        }
-    }
 }
 
 impl ServiceOptions {
@@ -112,22 +162,21 @@ impl ServiceOptions {
     /// shorter than clients' timeouts.
     pub const WAIT_FOR_TASK_DEFAULT: Duration = Duration::from_secs(5);
 
-    /// Parses the options from a service's labels and ignores other labels. Admission rejects
-    /// invalid values, so decisions may fall back to the default.
-    pub fn parse(labels: &BTreeMap<String, String>) -> Result<Self> {
-        let mut options = Self::default();
-        for (label, value) in labels {
-            if let Some(option) = ServiceOption::of_label(label) {
-                option.check(value)?;
-                (option.store)(&mut options, value);
-            }
-        }
-        Ok(options)
+    /// Refuses labels with an invalid option, and ignores other labels.
+    pub fn check(labels: &BTreeMap<String, String>) -> Result<()> {
+        labels.iter().try_for_each(|(label, value)| {
+            ServiceOption::of_label(label).map_or(Ok(()), |option| option.check(value))
+        })
     }
 
-    /// Reads the options of an admitted service. It skips validation, which is costly for long lists.
-    pub fn of_admitted(labels: &BTreeMap<String, String>) -> Self {
-        let mut options = Self::default();
+    /// Never fails, because an earlier release may have stored a value unchecked.
+    fn decode(labels: &BTreeMap<String, String>) -> Self {
+        let mut options = Self {
+            start_deadline: Self::START_DEADLINE_DEFAULT,
+            keep_versions: Self::KEEP_VERSIONS_DEFAULT,
+            wait_for_task: Self::WAIT_FOR_TASK_DEFAULT,
+            ..Self::default()
+        };
         for (label, value) in labels {
             if let Some(option) = ServiceOption::of_label(label) {
                 (option.store)(&mut options, value);
@@ -135,6 +184,11 @@ impl ServiceOptions {
         }
         options
     }
+}
+
+/// Parses a duration for which zero means no limit.
+fn limit(value: &str) -> Option<Duration> {
+    parse_duration(value).ok().filter(|limit| !limit.is_zero())
 }
 
 /// Parses `72h`, `max_age=72h`, `{max_age: 72h}` or `{"max_age":"72h"}`.
@@ -155,9 +209,14 @@ mod tests {
         all.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
     }
 
+    fn parse(labels: &BTreeMap<String, String>) -> Result<ServiceOptions> {
+        ServiceOptions::check(labels).map(|()| ServiceOptions::decode(labels))
+    }
+
     #[test]
     fn options_are_labels_and_other_labels_are_none() {
-        assert_eq!(ServiceOptions::parse(&labels(&[])), Ok(ServiceOptions::default()));
+        let none = parse(&labels(&[])).unwrap();
+        assert_eq!(none.keep_versions, ServiceOptions::KEEP_VERSIONS_DEFAULT);
         let all = labels(&[
             ("skep.start_deadline", "90s"),
             ("skep.rebalance", "true"),
@@ -185,10 +244,13 @@ mod tests {
             offline_secrets: Some(Duration::from_secs(72 * 3600)),
             proxy_protocol: true,
             wait_for_task: Duration::ZERO,
+            depends_on: Dependency::parse_list("db:healthy").unwrap(),
+            egress: Destination::parse_list("api.example.com:443").ok(),
+            ..none
         };
-        assert_eq!(ServiceOptions::parse(&all), Ok(expected));
+        assert_eq!(parse(&all), Ok(expected.clone()));
         for form in ["72h", "{max_age: 72h}", "max_age=72h", "{ \"max_age\": '72h' }"] {
-            let parsed = ServiceOptions::parse(&labels(&[("skep.offline_secrets", form)]));
+            let parsed = parse(&labels(&[("skep.offline_secrets", form)]));
             assert_eq!(parsed.map(|options| options.offline_secrets), Ok(expected.offline_secrets));
         }
     }
@@ -200,20 +262,19 @@ mod tests {
             let (name, none) = (option.name, labels(&[]));
             let with = |value: &str| labels(&[(&option.label(), value)]);
             let example = with(&option.example_label_value());
-            ServiceOptions::parse(&example).expect(name);
+            parse(&example).expect(name);
             let replaces = option.change == OptionChange::ReplacesTasks;
             assert_eq!(ServiceOption::replaces_tasks(&none, &example), replaces, "{name}");
-            ServiceOptions::parse(&with("?")).expect_err(name);
+            parse(&with("?")).expect_err(name);
             let long = option.check(&"1".repeat(ServiceOption::VALUE_BYTES_MAX + 1));
             assert!(
                 long.expect_err(name).message.ends_with("...` must be at most 65536 bytes long")
             );
             if let Some(default) = option.default.map(with) {
-                assert_eq!(
-                    ServiceOptions::parse(&default),
-                    Ok(ServiceOptions::default()),
-                    "{name}"
-                );
+                // For these, the node or the swarm decides unless the service states a value.
+                let is_left_open =
+                    ["layer_mib", "stall_timeout", "volume_affinity"].contains(&name);
+                assert_eq!(parse(&default) != parse(&none), is_left_open, "{name}");
                 assert!(!ServiceOption::replaces_tasks(&none, &default), "{name}");
             }
         }
@@ -237,7 +298,7 @@ mod tests {
             ("skep.scale_to_zero", "{\"max\":4}", "`{idle: 60s, max: 4}`"),
             ("skep.depends_on", "db:later", "`started`, `healthy` or `completed_successfully`"),
         ] {
-            let error = ServiceOptions::parse(&labels(&[(key, value)])).expect_err(value);
+            let error = parse(&labels(&[(key, value)])).expect_err(value);
             assert!(error.message.contains(rule) && error.message.contains(value), "{error:?}");
         }
     }

@@ -38,14 +38,4 @@ impl ServiceSpec {
             self.labels.remove(RestartPolicy::FIXED_DELAY_LABEL);
         }
     }
-
-    /// `skep.stay_on_disconnect`: whether running tasks keep their slots while their node is down.
-    pub fn stays_on_disconnect(&self) -> bool {
-        self.labels.get("skep.stay_on_disconnect").is_some_and(|value| value == "true")
-    }
-
-    /// Whether a task waits for the node that has its named volumes, instead of moving without them.
-    pub fn requires_volumes(&self) -> bool {
-        self.labels.get("skep.volume_affinity").is_some_and(|value| value == "required")
-    }
 }

@@ -122,12 +122,12 @@ impl RouteSpec {
         parse::list(text)
     }
 
-    /// The routes in the labels of an admitted service.
-    pub fn declared(labels: &BTreeMap<String, String>) -> Vec<Self> {
-        labels.get(Self::LABEL).and_then(|text| parse::list(text).ok()).unwrap_or_default()
+    /// The routes in the value of an admitted service's label.
+    pub fn parse_stored(text: &str) -> Vec<Self> {
+        parse::list(text).unwrap_or_default()
     }
 
-    /// The entries of the label as they are written. [`Self::declared`] returns their routes first, in
+    /// The entries of the label as they are written. [`Self::parse_stored`] returns their routes first, in
     /// this order.
     pub fn written(labels: &BTreeMap<String, String>) -> Vec<serde_json::Value> {
         parse::written(labels.get(Self::LABEL).map_or("", String::as_str))

@@ -1,11 +1,10 @@
 //! What managers and a node tell each other about a service with an update window or an update lock.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, Id, Result, Service, Task, Time, excerpt, parse_duration};
+use crate::{Error, Id, Result, Service, Task, Time, excerpt};
 
 const DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
 const DAY_MINUTES: i64 = 24 * 60;
@@ -29,11 +28,6 @@ pub struct UpdateGuard {
 impl UpdateGuard {
     /// The label of the option `update_lock`.
     pub const LOCK_LABEL: &'static str = "skep.update_lock";
-
-    /// How long a lock lasts, if a service with these labels can take one.
-    pub fn lock_lifetime(labels: &BTreeMap<String, String>) -> Option<Duration> {
-        parse_duration(labels.get(Self::LOCK_LABEL)?).ok().filter(|it| !it.is_zero())
-    }
 }
 
 /// Whether a node would switch now.

@@ -57,11 +57,6 @@ pub struct UpstreamGrant {
 impl Upstream {
     pub const LABEL: &'static str = "skep.upstreams";
 
-    /// The upstreams of a service with these labels, if they are valid.
-    pub fn declared(labels: &BTreeMap<String, String>) -> Vec<Self> {
-        labels.get(Self::LABEL).and_then(|text| Self::parse_all(text).ok()).unwrap_or_default()
-    }
-
     /// Parses the label's value.
     pub fn parse_all(text: &str) -> Result<Vec<Self>> {
         let entries: BTreeMap<String, BTreeMap<String, Value>> = serde_json::from_str(text)

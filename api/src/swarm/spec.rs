@@ -16,7 +16,7 @@ pub struct ServiceSpec {
     /// Its name: a DNS label of at most 63 characters, unique in the swarm.
     pub name: String,
     /// Labels of the service; changing them replaces no task.
-    pub labels: BTreeMap<String, String>,
+    pub labels: crate::ServiceLabels,
     /// The template of its tasks.
     pub task: TaskSpec,
     /// How many tasks, and where.

@@ -31,7 +31,7 @@ impl From<&ServiceSpec> for pb::ServiceSpec {
     fn from(spec: &ServiceSpec) -> Self {
         Self {
             name: spec.name.clone(),
-            labels: spec.labels.clone(),
+            labels: (*spec.labels).clone(),
             task: Some((&spec.task).into()),
             mode: Some((&spec.mode).into()),
             update: spec.update.as_ref().map(Into::into),
@@ -47,7 +47,7 @@ impl TryFrom<pb::ServiceSpec> for ServiceSpec {
     fn try_from(spec: pb::ServiceSpec) -> Result<Self, WireError> {
         Ok(Self {
             name: spec.name,
-            labels: spec.labels,
+            labels: spec.labels.into(),
             task: field::message("ServiceSpec.task", spec.task)?,
             mode: field::message("ServiceSpec.mode", spec.mode)?,
             update: field::optional(spec.update)?,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skep_api::{Device, Notice, Service, Task, TaskState, format_duration};
+use skep_api::{Notice, Service, Task, TaskState, format_duration};
 use skep_wire::pb;
 
 use super::current::{by_slot, has_converged, is_updating};
@@ -81,7 +81,7 @@ pub(super) fn obstacle(
             CliError::new(format!("no node can accept a task: {}", why.unwrap_or_default()))
                 .hint(PLACEMENT_FIX)
         }
-        Obstacle::NoEligibleNode if !Device::of(&service.spec).is_empty() => {
+        Obstacle::NoEligibleNode if !service.spec.options().devices.is_empty() => {
             let why = "no active node offers the service's devices and meets its constraints";
             CliError::new(why).hint(
                 "offer them with `skep daemon --allow-device`; `skep node inspect` lists a node's \

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use skep_api::{
-    Dependency, DependencyCondition, Healthcheck, Mode, MountKind, OrderBy, Service, Slot, Task,
-    TaskState, UpdateFailureAction, UpdateState, Verdict, map_of,
+    DependencyCondition, Healthcheck, Mode, MountKind, OrderBy, Service, Slot, Task, TaskState,
+    UpdateFailureAction, UpdateState, Verdict, map_of,
 };
 use skep_wire::pb;
 
@@ -141,7 +141,7 @@ pub(super) async fn volume_warnings(client: &Client, service: &Service) -> CliRe
 
 /// The names of the services that must complete before `service` is updated.
 pub(super) fn migrations(service: &Service) -> Vec<String> {
-    let needs = Dependency::of(&service.spec.labels).into_iter();
+    let needs = service.spec.options().depends_on.iter();
     let awaited = needs.filter(|need| need.condition == DependencyCondition::CompletedSuccessfully);
     awaited.map(|need| need.service).collect()
 }

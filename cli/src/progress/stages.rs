@@ -65,7 +65,8 @@ impl Stages {
         let may_be_blocked = is_updating(service)
             && service.replicas().is_none()
             && (!tasks.iter().any(Task::is_active) || !waits.disconnected_nodes.is_empty());
-        let may_wait = service.spec.mode == Mode::Global && service.spec.stays_on_disconnect();
+        let may_wait =
+            service.spec.mode == Mode::Global && service.spec.options().stays_on_disconnect;
         if !(has_stages || may_be_blocked || may_wait) || service.replicas() == Some(0) {
             *self = Self::default();
             return Ok(None);

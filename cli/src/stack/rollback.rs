@@ -78,7 +78,7 @@ pub(super) async fn undo(client: &Client, stack: &str, actions: &[pb::Action]) -
             )),
             _ if action.changes.is_empty() => {}
             _ if services.iter().any(|s| is_it(s) && is_rolled_back(s)) => {}
-            _ if services.iter().any(|s| is_it(s) && s.spec.runs_before_update()) => {}
+            _ if services.iter().any(|s| is_it(s) && s.spec.options().runs_before_update) => {}
             _ => request.targets.push(target),
         }
     }

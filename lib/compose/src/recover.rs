@@ -167,7 +167,7 @@ impl Recovery<'_> {
             file_reference(key.unwrap_or_else(|| name.to_owned()), target)
         };
         let image = spec.labels.get(STACK_IMAGE_LABEL).unwrap_or(&component.image);
-        let (depends_on, own) = self.own_labels(&spec.labels);
+        let (depends_on, own) = self.own_labels(spec);
         Service {
             image: image.clone(),
             entrypoint: component.command.clone(),
@@ -204,8 +204,8 @@ impl Recovery<'_> {
     }
 
     /// `depends_on` and `x-skep`, from their labels.
-    fn own_labels(&self, labels: &BTreeMap<String, String>) -> (Dependencies, Extensions) {
-        let needs = Dependency::of(labels).into_iter().map(|need| model::Dependency {
+    fn own_labels(&self, spec: &ServiceSpec) -> (Dependencies, Extensions) {
+        let needs = spec.options().depends_on.iter().map(|need| model::Dependency {
             service: self.key(&need.service),
             condition: match need.condition {
                 DependencyCondition::Started => Condition::Started,
@@ -216,7 +216,7 @@ impl Recovery<'_> {
             required: true,
         });
         let needs = Dependencies(needs.collect());
-        let own = labels.iter().filter_map(|(label, value)| {
+        let own = spec.labels.iter().filter_map(|(label, value)| {
             let key = label.strip_prefix(OWN_LABEL_PREFIX)?;
             (label != Dependency::LABEL).then(|| (key.to_owned(), json!(value)))
         });

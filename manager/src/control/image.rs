@@ -214,7 +214,7 @@ impl Found {
         spec: &mut ServiceSpec,
         before: Option<&ServiceSpec>,
     ) -> Result<()> {
-        if let Some(it) = skep_api::BlobBucket::declared(&spec.labels) {
+        if let Some(it) = &spec.options().blobs {
             skep_backup::Location::parse(&it.bucket, &it.endpoint, &it.region).map_err(
                 |error| Error {
                     message: format!("label {}: {error}", skep_api::BlobBucket::LABEL),

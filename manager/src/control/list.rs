@@ -111,7 +111,7 @@ fn matches_task(view: &View, wanted: &pb::ListTasksRequest, task: &Task) -> bool
     let spec = view.spec_of(task);
     let name = || task.name(spec.map_or("", |spec| &spec.name));
     let no_labels = BTreeMap::new();
-    let labels = spec.map_or(&no_labels, |spec| &spec.labels);
+    let labels = spec.map_or(&no_labels, |spec| &*spec.labels);
     // Docker's client waits until each slot with such a task runs one, which a held slot never does.
     let is_awaited = |service| task.is_wanted() || target(view, service, task.slot).hold.is_none();
     let is_current = || {

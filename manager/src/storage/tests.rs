@@ -126,7 +126,7 @@ fn config() -> Config {
 
 /// An update of the service, based on version 5.
 fn rewritten() -> Service {
-    let labels = BTreeMap::from([("v".to_owned(), "2".to_owned())]);
+    let labels = [("v".to_owned(), "2".to_owned())].into();
     let spec = ServiceSpec { labels, ..named("web") };
     Service { previous: Some(Arc::new(named("web"))), ..service(spec, 5) }
 }

@@ -74,7 +74,7 @@ pub(crate) async fn change(
 impl Coverage {
     fn of(spec: &ServiceSpec) -> Self {
         let mut coverage = Self::default();
-        for route in RouteSpec::declared(&spec.labels) {
+        for route in &spec.options().routes {
             let list = match &route.basic_auth {
                 _ if route.redirect_to.is_some() => continue,
                 None => &mut coverage.open,
@@ -119,7 +119,7 @@ fn unprotect(spec: &mut ServiceSpec) -> Result<()> {
 /// Also drops the password of another service's form, which a deploy has carried over.
 fn entries_without_login(spec: &ServiceSpec) -> Vec<Value> {
     let mut entries = RouteSpec::written(&spec.labels);
-    for (route, entry) in RouteSpec::declared(&spec.labels).iter().zip(&mut entries) {
+    for (route, entry) in spec.options().routes.iter().zip(&mut entries) {
         if let Some(keys) = entry.as_object_mut().filter(|_| route.login().is_some()) {
             keys.remove(KEY);
         }
@@ -201,7 +201,7 @@ mod tests {
             { "host": "b.test/admin", "basic_auth": "staff" },
         ]);
         spec.labels.insert(RouteSpec::LABEL.into(), label.to_string());
-        let before = RouteSpec::declared(&spec.labels);
+        let before = spec.options().routes.clone();
         protect(&mut spec, "ui-login-other").unwrap();
         protect(&mut spec, "ui-login-own").unwrap();
         assert!(!spec.labels[RouteSpec::LABEL].contains("other"));
@@ -210,7 +210,7 @@ mod tests {
             json!({ "open": [], "protected": ["a.test/x", "b.test"], "separate": ["b.test/admin"] })
         );
         unprotect(&mut spec).unwrap();
-        assert_eq!(RouteSpec::declared(&spec.labels), before);
+        assert_eq!(spec.options().routes, before);
         assert!(unprotect(&mut spec).is_err());
     }
 

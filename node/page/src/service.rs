@@ -22,7 +22,7 @@ pub(crate) async fn get(
     let explained = api.control().explain(pb::ByName { name: service.id.to_string() }).await;
     let egress = explained.map_err(refused)?.into_inner().egress;
     let ServiceSpec { labels, task, .. } = &*service.spec;
-    let upstreams = Upstream::declared(labels).into_iter().map(
+    let upstreams = service.spec.options().upstreams.iter().map(
         |it| json!({ "name": it.name, "url": it.url, "secret": it.secret, "allow": it.allow }),
     );
     // These two are shown by themselves.

@@ -74,7 +74,7 @@ pub(crate) fn new_spec(
         spec.rollback = habits.rollbacks.now(chance).then(|| update(habits, chance));
     }
     if habits.options.now(chance) {
-        spec.labels = options(chance);
+        spec.labels = options(chance).into();
     }
     let can_sleep = matches!(spec.mode, Mode::Replicated { .. })
         && spec.endpoint.mode == EndpointMode::Vip

@@ -39,7 +39,6 @@ const RULES: [(&str, &[&str], &str); 4] = [
             "ServiceOption::",
             "ServiceOptions::",
             "Autoscale::of(",
-            "Dependency::of(",
             "::declared(",
             ".autoscale()",
             ".backs_off()",
@@ -48,9 +47,8 @@ const RULES: [(&str, &[&str], &str); 4] = [
             ".replicas()",
             ".replicas_max()",
             ".scale_to_zero()",
-            ".stays_on_disconnect()",
         ],
-        "add a field to `ServiceSettings` in manager/core/src/state/settings.rs",
+        "add a field to `ServiceOptions`, or to `ServiceSettings` in manager/core/src/state/settings.rs",
     ),
     (
         "reads a feature level",

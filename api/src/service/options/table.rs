@@ -1,9 +1,13 @@
-//! The table of service options. To add an option, add a row here and a field to the manager's
-//! `ServiceSettings`. `cargo xtask fix` regenerates the reference page and the JSON Schema.
+//! The table of service options. To add an option, add a row here and a field to
+//! `ServiceOptions`. `cargo xtask fix` regenerates the reference page and the JSON Schema.
 
 use super::declaration::{Kind, OptionChange, ROW, ServiceOption, refused};
-use super::{PlacementStrategy, ServiceOptions, max_age};
-use crate::{Dependency, Destination, ScaleToZero, format_duration, parse_duration};
+use super::{PlacementStrategy, ServiceOptions, limit, max_age};
+use crate::{
+    BackupPlan, BlobBucket, ConnectionSettings, Dependency, Destination, Device, DockerApi,
+    FileExposure, LlmEndpoint, RouteSpec, ScaleToZero, Schedule, StaticFiles, StoreSpec,
+    UpdateWindow, Upstream, format_duration, parse_duration, parse_extra_hosts,
+};
 
 /// Sorted by name.
 pub(super) const TABLE: &[ServiceOption] = &[
@@ -16,6 +20,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
                even on loopback. `skep up` sets this for a \
                [command without a compose file](start/component-projects.md#the-service).",
         change: OptionChange::ReplacesTasks,
+        store: |options, value| options.any_listener = value == "true",
         ..ROW
     },
     ServiceOption {
@@ -36,10 +41,11 @@ pub(super) const TABLE: &[ServiceOption] = &[
     },
     ServiceOption {
         name: "backup_volumes",
-        kind: Kind::List(crate::BackupPlan::check_volumes),
+        kind: Kind::List(BackupPlan::check_volumes),
         example: r#"["data"]"#,
         help: "Named volumes of the service that are [backed up](data/backups.md#volumes) even if they \
                or their node opt out. `skep backup now` fails while one of them is offline.",
+        store: |options, value| options.backup_volumes = BackupPlan::parse_volumes(value),
         ..ROW
     },
     ServiceOption {
@@ -49,6 +55,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
         example: "true",
         help: "Run this migration again before each update of a service that waits for it to \
                complete, even if it is unchanged. See [Migrations](services/deploying.md#migrations).",
+        store: |options, value| options.runs_before_update = value == "true",
         ..ROW
     },
     ServiceOption {
@@ -58,12 +65,13 @@ pub(super) const TABLE: &[ServiceOption] = &[
                                        "region": {"type": "string"},
                                        "credentials_secret": {"type": "string"}},
                         "required": ["bucket", "credentials_secret"], "additionalProperties": false}"#,
-            check: |value| crate::BlobBucket::parse(value).map(drop),
+            check: |value| BlobBucket::parse(value).map(drop),
         },
         example: r#"{"bucket": "s3://media", "credentials_secret": "s3"}"#,
         help: "The `bucket` that serves `wasi:blobstore` instead of a volume, its `credentials_secret`, \
                and optionally its `endpoint` and `region`. See [Blobs](data/blobs.md#use-a-bucket).",
         change: OptionChange::ReplacesTasks,
+        store: |options, value| options.blobs = BlobBucket::parse(value).ok(),
         ..ROW
     },
     ServiceOption {
@@ -73,13 +81,16 @@ pub(super) const TABLE: &[ServiceOption] = &[
                 "properties": {"pool_size": {"type": ["integer", "string"], "minimum": 1},
                                "max_age": {"type": "string"}, "ca": {"type": "string"}},
                 "additionalProperties": false}}"#,
-            check: |value| crate::ConnectionSettings::parse_all(value).map(drop),
+            check: |value| ConnectionSettings::parse_all(value).map(drop),
         },
         example: r#"{"db.example.com:5432": {"pool_size": 10}}"#,
         help: "For each `HOST:PORT` of a database or broker: a task's `pool_size`, the `max_age` \
                of a connection, and the secret or config with a private `ca`. See \
                [Settings for a server](apps/databases.md#settings-for-a-server).",
         change: OptionChange::ReplacesTasks,
+        store: |options, value| {
+            options.connections = ConnectionSettings::parse_all(value).unwrap_or_default()
+        },
         ..ROW
     },
     ServiceOption {
@@ -89,15 +100,19 @@ pub(super) const TABLE: &[ServiceOption] = &[
         help: "Services that must be `started`, `healthy` or `completed_successfully` before this \
                service starts for the first time, as `NAME:CONDITION`. Updates also wait for \
                `completed_successfully`. The compose key `depends_on` sets this option.",
+        store: |options, value| {
+            options.depends_on = Dependency::parse_list(value).unwrap_or_default()
+        },
         ..ROW
     },
     ServiceOption {
         name: "devices",
-        kind: Kind::List(|value| crate::Device::parse_list(value).map(drop)),
+        kind: Kind::List(|value| Device::parse_list(value).map(drop)),
         example: r#"["/dev/ttyUSB0:/dev/meter"]"#,
         help: "The [serial ports](devices/serial-ports.md) and [bus devices](devices/buses.md) that each task needs, as \
                `SOURCE[:TARGET][:PERMISSIONS]`. The compose key `devices` and `--device` set this option.",
         change: OptionChange::ReplacesTasks,
+        store: |options, value| options.devices = Device::parse_list(value).unwrap_or_default(),
         ..ROW
     },
     ServiceOption {
@@ -109,6 +124,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
                read-only with `true`, and with write access with `operator`. Only an administrator \
                can set it. See [Docker's socket](apps/docker-socket.md).",
         change: OptionChange::ReplacesTasks,
+        store: |options, value| options.docker_api = DockerApi::parse_role(value),
         ..ROW
     },
     ServiceOption {
@@ -119,6 +135,9 @@ pub(super) const TABLE: &[ServiceOption] = &[
                matches any host or any port, and an empty list blocks all egress. Without this \
                option, the swarm's default applies.",
         restricts: true,
+        store: |options, value| {
+            options.egress = Some(Destination::parse_list(value).unwrap_or_default())
+        },
         ..ROW
     },
     ServiceOption {
@@ -130,16 +149,20 @@ pub(super) const TABLE: &[ServiceOption] = &[
                stopped and counts as failed. `0s` sets no limit. See \
                [Triggers](apps/triggers.md#time-limit).",
         change: OptionChange::ReplacesTasks,
+        store: |options, value| options.event_timeout = limit(value),
         ..ROW
     },
     ServiceOption {
         name: "expose_files",
-        kind: Kind::List(|value| crate::FileExposure::parse_list(value).map(drop)),
+        kind: Kind::List(|value| FileExposure::parse_list(value).map(drop)),
         example: r#"["admin", "site:/config.json"]"#,
         help: "The components of a Spin app that see secrets, configs and mounts although they \
                have `files` of their own, as `COMPONENT`, or as `COMPONENT:PATH` for one. See \
                [What a component sees](start/coming-from-spin.md#what-a-component-sees).",
         change: OptionChange::ReplacesTasks,
+        store: |options, value| {
+            options.exposed_files = FileExposure::parse_list(value).unwrap_or_default()
+        },
         ..ROW
     },
     ServiceOption {
@@ -155,11 +178,12 @@ pub(super) const TABLE: &[ServiceOption] = &[
     },
     ServiceOption {
         name: "extra_hosts",
-        kind: Kind::List(|value| crate::parse_extra_hosts(value).map(drop)),
+        kind: Kind::List(|value| parse_extra_hosts(value).map(drop)),
         example: r#"["db=192.0.2.7"]"#,
         help: "Host names that resolve to fixed addresses, as `NAME=ADDRESS`. The address \
                `host-gateway` means the node's own machine. The compose key `extra_hosts` sets this option.",
         change: OptionChange::ReplacesTasks,
+        store: |options, value| options.extra_hosts = parse_extra_hosts(value).unwrap_or_default(),
         ..ROW
     },
     ServiceOption {
@@ -193,6 +217,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
         help: "How many MiB a task may write outside its mounts. With `0`, the image's files are \
                read-only. See [The writable layer](data/volume-reference.md#the-writable-layer).",
         change: OptionChange::ReplacesTasks,
+        store: |options, value| options.layer_mib = value.parse().ok(),
         ..ROW
     },
     ServiceOption {
@@ -211,13 +236,14 @@ pub(super) const TABLE: &[ServiceOption] = &[
                                        "models": {"type": "object",
                                                   "additionalProperties": {"type": "string"}}},
                         "required": ["url"], "additionalProperties": false}"#,
-            check: |value| crate::LlmEndpoint::parse(value).map(drop),
+            check: |value| LlmEndpoint::parse(value).map(drop),
         },
         example: r#"{"url": "http://ollama:11434/v1"}"#,
         help: "The OpenAI-compatible endpoint that serves `fermyon:spin/llm`: its `url`, an optional \
                `token_secret`, and `models` to rename. See \
                [Language models](reference/interfaces.md#language-models).",
         change: OptionChange::ReplacesTasks,
+        store: |options, value| options.llm = LlmEndpoint::parse(value).ok(),
         ..ROW
     },
     ServiceOption {
@@ -241,6 +267,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
                the message is dropped. `0` sets no limit. Without the option, the limit is 10, \
                and no attempt counts while all messages fail. See [Triggers](apps/triggers.md#failures).",
         change: OptionChange::ReplacesTasks,
+        store: |options, value| options.message_attempts = value.parse().ok(),
         ..ROW
     },
     ServiceOption {
@@ -251,6 +278,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
         help: "Whether `one` task handles each message of a Redis or MQTT trigger, or `all` tasks \
                do. See [Triggers](apps/triggers.md).",
         change: OptionChange::ReplacesTasks,
+        store: |options, value| options.delivers_to_all = value == "all",
         ..ROW
     },
     ServiceOption {
@@ -359,11 +387,12 @@ pub(super) const TABLE: &[ServiceOption] = &[
                         "allow_from": {"type": ["array", "string"], "items": {"type": "string"}}},
                     "additionalProperties": false},
                 "protocol": {"type": "string"}}, "additionalProperties": false}"#,
-            check: |value| crate::RouteSpec::parse_list(value).map(drop),
+            check: |value| RouteSpec::parse_list(value).map(drop),
         },
         example: r#"["shop.example.com", "example.com/api"]"#,
         help: "The host names and path prefixes at which every node serves the service over HTTP \
                and HTTPS. [Routes](services/routes.md) describes the long form.",
+        store: |options, value| options.routes = RouteSpec::parse_stored(value),
         ..ROW
     },
     ServiceOption {
@@ -392,11 +421,12 @@ pub(super) const TABLE: &[ServiceOption] = &[
                                        "overlap": {"enum": ["skip", "queue", "replace"]},
                                        "missed": {"enum": ["run", "skip"]}},
                         "required": ["cron"], "additionalProperties": false}"#,
-            check: |value| crate::Schedule::parse(value).map(drop),
+            check: |value| Schedule::parse(value).map(drop),
         },
         example: r#"{"cron": "0 3 * * *", "timezone": "Europe/Berlin"}"#,
         help: "Run a job on a cron expression instead of at each deploy. A plain string is an \
                expression in UTC. See [Schedules](services/schedules.md).",
+        store: |options, value| options.schedule = Schedule::parse(value).ok(),
         ..ROW
     },
     ServiceOption {
@@ -408,6 +438,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
                before its task is replaced. `0s` sets no limit. See \
                [A server's life](apps/servers.md#a-server-that-stalls).",
         change: OptionChange::ReplacesTasks,
+        store: |options, value| options.stall_timeout = parse_duration(value).ok(),
         ..ROW
     },
     ServiceOption {
@@ -423,12 +454,15 @@ pub(super) const TABLE: &[ServiceOption] = &[
     },
     ServiceOption {
         name: "static_files",
-        kind: Kind::List(|value| crate::StaticFiles::parse_list(value).map(drop)),
+        kind: Kind::List(|value| StaticFiles::parse_list(value).map(drop)),
         example: r#"["/static=/app/static"]"#,
         help: "The directories of a task whose files the node serves before an HTTP component or \
                a Node.js or Python server gets the request, as `PREFIX=DIRECTORY`. See \
                [Static files](apps/servers.md#static-files).",
         change: OptionChange::ReplacesTasks,
+        store: |options, value| {
+            options.static_files = StaticFiles::parse_list(value).unwrap_or_default()
+        },
         ..ROW
     },
     ServiceOption {
@@ -438,6 +472,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
         example: "true",
         help: "Leave running tasks on a node that is down instead of replacing them, and adopt \
                them without a restart when it returns. Draining or removing the node moves them.",
+        store: |options, value| options.stays_on_disconnect = value == "true",
         ..ROW
     },
     ServiceOption {
@@ -449,13 +484,14 @@ pub(super) const TABLE: &[ServiceOption] = &[
                                "scope": {"enum": ["swarm", "node"]},
                                "replicated": {"type": ["boolean", "string"]}},
                 "additionalProperties": false}}"#,
-            check: |value| crate::StoreSpec::parse_all(value).map(drop),
+            check: |value| StoreSpec::parse_all(value).map(drop),
         },
         example: r#"{"cache": {"size": "100MB"}}"#,
         help: "The key-value and SQLite stores that the service may open besides `default`. Each \
                can have a `size`, `scope: node` or `replicated: true`, and the `url` and \
                `password_secret` of a Redis or Valkey server.",
         change: OptionChange::ReplacesTasks,
+        store: |options, value| options.stores = StoreSpec::parse_all(value).unwrap_or_default(),
         ..ROW
     },
     ServiceOption {
@@ -481,6 +517,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
         help: "Which of the service's tasks another task reaches: any with `swarm`, and only those \
                on the caller's node with `local`. See [Fleets](devices/fleets.md#keep-calls-on-the-device).",
         restricts: true,
+        store: |options, value| options.is_local = value == "local",
         ..ROW
     },
     ServiceOption {
@@ -491,15 +528,19 @@ pub(super) const TABLE: &[ServiceOption] = &[
         help: "Let a device's task hold a lock against updates, which expires after this time \
                unless it is renewed. See [Update windows and locks](devices/update-windows.md#hold-a-lock).",
         change: OptionChange::ReplacesTasks,
+        store: |options, value| options.update_lock = limit(value),
         ..ROW
     },
     ServiceOption {
         name: "update_window",
-        kind: Kind::List(|value| crate::UpdateWindow::parse_list(value).map(drop)),
+        kind: Kind::List(|value| UpdateWindow::parse_list(value).map(drop)),
         example: r#"["02:00-04:00", "Sat-Sun 00:00-24:00"]"#,
         help: "When a device may switch to another version, in its own time zone. See \
                [Update windows and locks](devices/update-windows.md).",
         restricts: true,
+        store: |options, value| {
+            options.update_windows = UpdateWindow::parse_list(value).unwrap_or_default()
+        },
         ..ROW
     },
     ServiceOption {
@@ -510,12 +551,13 @@ pub(super) const TABLE: &[ServiceOption] = &[
                             "header": {"type": "string"},
                             "allow": {"type": ["array", "string"], "items": {"type": "string"}}},
                         "required": ["url", "secret"], "additionalProperties": false}}"#,
-            check: |value| crate::Upstream::parse_all(value).map(drop),
+            check: |value| Upstream::parse_all(value).map(drop),
         },
         example: r#"{"api": {"secret": "api_key", "url": "https://api.example.com"}}"#,
         help: "The APIs that tasks reach at `http://NAME/`, with a key that the node adds and that \
                they cannot read. See [Lending an API key](tenants/upstreams.md).",
         change: OptionChange::ReplacesTasks,
+        store: |options, value| options.upstreams = Upstream::parse_all(value).unwrap_or_default(),
         ..ROW
     },
     ServiceOption {
@@ -527,6 +569,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
                for the node, and `preferred` moves it to empty volumes, as Docker Swarm does. Both \
                are listed as problems. A drain or a changed constraint moves the volumes too. `skep \
                swarm update --volume-affinity` changes the default. See [Volumes](data/volumes.md).",
+        store: |options, value| options.requires_volumes = Some(value == "required"),
         ..ROW
     },
     ServiceOption {
@@ -546,6 +589,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
         help: "How many copies of a WSGI app each task runs, instead of the number in its \
                `Procfile` or in `WEB_CONCURRENCY`. See [A server's life](apps/servers.md#workers).",
         change: OptionChange::ReplacesTasks,
+        store: |options, value| options.workers = value.parse().ok(),
         ..ROW
     },
 ];

@@ -49,10 +49,9 @@ impl RouteSpec {
         stored: Option<&Service>,
         others: &[Self],
     ) {
-        let routes = Self::declared(labels);
         let Some(label) = labels.get_mut(Self::LABEL) else { return };
-        let written = stored.and_then(|it| it.spec.labels.get(Self::LABEL));
-        let own = written.and_then(|text| parse::list(text).ok()).unwrap_or_default();
+        let routes = Self::parse_stored(label);
+        let own = stored.map(|it| it.spec.options().routes.clone()).unwrap_or_default();
         let (mut entries, mut is_changed) = (parse::written(label), false);
         for (route, entry) in routes.iter().zip(&mut entries) {
             let same = own.iter().chain(others).find(|old| {

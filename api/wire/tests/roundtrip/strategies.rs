@@ -66,7 +66,7 @@ pub(crate) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
     (head, option::of(update_config()), option::of(update_config()), endpoint_spec()).prop_map(
         |((name, labels, task, mode), update, rollback, endpoint)| ServiceSpec {
             name,
-            labels,
+            labels: labels.into(),
             task,
             mode,
             update,

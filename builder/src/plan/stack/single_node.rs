@@ -12,7 +12,7 @@ use skep_api::{Placement, ServiceSpec, StoreSpec};
 pub fn adapt(service: &mut ServiceSpec) -> Vec<String> {
     let mut removed = Vec::new();
     // An invalid option declares nothing, and is left for the deploy to refuse.
-    for (name, store) in StoreSpec::declared(&service.labels) {
+    for (name, store) in service.options().stores.clone() {
         if store.replicated == Some(true)
             && let Some(option) = service.labels.get_mut(StoreSpec::OPTION)
             && let Ok(mut stores) = serde_json::from_str::<Value>(option)

@@ -15,7 +15,7 @@ pub(super) fn without_runs(
     saved: &[ServiceSpec],
     existing: &[&str],
 ) -> (Vec<ServiceSpec>, Vec<String>) {
-    let mut awaited = Vec::from_iter(saved.iter().flat_map(|it| Dependency::of(&it.labels)));
+    let mut awaited = Vec::from_iter(saved.iter().flat_map(|it| it.options().depends_on.clone()));
     awaited.retain(|need| need.condition == DependencyCondition::CompletedSuccessfully);
     let runs_once = |name: &str| {
         let is_awaited = awaited.iter().any(|need| need.service.eq_ignore_ascii_case(name));
@@ -70,8 +70,8 @@ mod tests {
     use super::*;
 
     fn spec(name: &str, mode: Mode, labels: &[(&str, &str)]) -> ServiceSpec {
-        let labels =
-            labels.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())).collect();
+        let labels = labels.iter().map(|&(key, value)| (key.to_owned(), value.to_owned()));
+        let labels = std::collections::BTreeMap::from_iter(labels).into();
         ServiceSpec { name: name.to_owned(), mode, labels, ..ServiceSpec::default() }
     }
 

@@ -8,7 +8,7 @@ use skep_api::{RouteSpec, ServiceSpec};
 pub(super) fn keep(present: &[RouteSpec], services: &mut [ServiceSpec]) -> BTreeSet<String> {
     let (mut lines, mut restored) = (BTreeSet::new(), Vec::new());
     for spec in services {
-        let mut routes = RouteSpec::declared(&spec.labels);
+        let mut routes = spec.options().routes.clone();
         for route in &mut routes {
             if let Some(now) = serving(present, route).filter(|it| it.maintenance.is_some()) {
                 route.maintenance.clone_from(&now.maintenance);
@@ -53,8 +53,8 @@ mod tests {
         let now = r#"[{"host":"a","maintenance":true},{"host":"b"},
             {"host":"b","path":"/new","maintenance":true}]"#;
         let mut saved = [service(r#"[{"host":"a"},{"host":"a","path":"/old"},{"host":"b"}]"#)];
-        let lines = keep(&RouteSpec::declared(&service(now).labels), &mut saved);
-        let routes = RouteSpec::declared(&saved[0].labels);
+        let lines = keep(&service(now).options().routes, &mut saved);
+        let routes = saved[0].options().routes.clone();
         let closed = Vec::from_iter(routes.iter().map(|it| it.maintenance.is_some()));
         assert_eq!((closed, lines.len()), (vec![true, true, false], 3));
         assert!(lines.last().unwrap().starts_with("warning: route b/new"), "{lines:?}");

@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 
-use skep_api::{Id, Node, OrderBy, RouteSpec, Service, ServiceSpec, Time};
+use skep_api::{Id, Node, OrderBy, Service, ServiceSpec, Time};
 use skep_backup::layout::{Snapshot, Subject};
 use skep_backup::{StateHeader, StateImage};
 use skep_wire::pb;
@@ -145,7 +145,7 @@ pub(super) async fn find<'a>(
         warnings.iter().for_each(|warning| out::note(&format!("warning: {warning}")));
         let present = crate::stack::list_services(client, name).await?;
         secrets::keep_current(client, &present, &mut request.secrets, &mut services).await?;
-        let routes = present.iter().flat_map(|it| RouteSpec::declared(&it.spec.labels));
+        let routes = present.iter().flat_map(|it| it.spec.options().routes.clone());
         let kept = maintenance::keep(&Vec::from_iter(routes), &mut services);
         kept.iter().for_each(|line| out::note(line));
         warn_of_unpinned(&services);

@@ -71,7 +71,7 @@ pub(crate) fn convert(
     let rollback_config = deploy.rollback_config.as_ref().map(update).transpose();
     let mut spec = ServiceSpec {
         name: stack.scoped(key, ""),
-        labels,
+        labels: labels.into(),
         task,
         mode,
         update: update_config.map_err(at("deploy.update_config"))?,

@@ -70,7 +70,7 @@ configs: {app: {file: config.json, name: app-v2, labels: {v: '2'}}}
         ("skep.none", ""),
         ("skep.n", "1.5"),
     ]);
-    assert_eq!(web.labels, expected);
+    assert_eq!(*web.labels, expected);
     assert_eq!(web.task.component.labels, labels(&[STACK, ("of", "task")]));
 
     assert_eq!(stack.external_networks, ["world"]);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{App, AppComponent, Device, Service, ServiceSpec};
+use skep_api::{App, AppComponent, Service, ServiceSpec};
 
 use crate::query::constraint::all_hold;
 use crate::query::devices;
@@ -56,7 +56,7 @@ pub fn excluded_imports_warning(
     spec: &ServiceSpec,
     imports: &[String],
 ) -> Option<String> {
-    if spec.task.placement.constraints.is_empty() && Device::of(spec).is_empty() {
+    if spec.task.placement.constraints.is_empty() && spec.options().devices.is_empty() {
         return None;
     }
     let (_, excluded) = split_by_availability(view, spec, imports);
@@ -111,7 +111,7 @@ fn split_by_availability<'a>(
     let names: BTreeSet<_> = names.iter().map(String::as_str).collect();
     let mut anywhere = BTreeSet::<&str>::new();
     let mut eligible: Option<BTreeSet<&str>> = None;
-    let ports = Device::of(spec);
+    let ports = &spec.options().devices;
     for node in view.nodes() {
         let provided = node.description.capabilities().filter_map(|name| names.get(name).copied());
         let provided: Vec<&'a str> = provided.collect();

@@ -137,7 +137,7 @@ pub(crate) fn all_hold(spec: &ServiceSpec, node: &Node) -> bool {
 pub(crate) fn of(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     const MANAGERS: &str = "node.role==manager";
     let stated = spec.task.placement.constraints.iter().map(String::as_str);
-    let is_implied = skep_api::DockerApi::role(spec).is_some()
+    let is_implied = spec.options().docker_api.is_some()
         && stated.clone().all(|text| Constraint::parse(text) != Constraint::parse(MANAGERS));
     stated.chain(is_implied.then_some(MANAGERS))
 }

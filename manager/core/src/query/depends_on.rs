@@ -114,8 +114,13 @@ fn unmet_needs(view: &View, service: &Service) -> Vec<Dependency> {
         return Vec::new();
     }
     let settings = view.service_settings(service);
-    let mut unmet: Vec<_> =
-        settings.depends_on.iter().filter(|need| !is_met(view, service, need)).cloned().collect();
+    let mut unmet: Vec<_> = settings
+        .options
+        .depends_on
+        .iter()
+        .filter(|need| !is_met(view, service, need))
+        .cloned()
+        .collect();
     if unmet.is_empty() {
         return unmet;
     }
@@ -197,7 +202,9 @@ pub(crate) fn is_pending(view: &View, service: &Service) -> bool {
     let settings = view.service_settings(service);
     let is_due = match &service.previous {
         _ if service.job.is_some() => true,
-        Some(old) => settings.runs_before_update || migration::is_release(old, &service.spec),
+        Some(old) => {
+            settings.options.runs_before_update || migration::is_release(old, &service.spec)
+        }
         None => false,
     };
     let outdated = Outdated::new(view, service);

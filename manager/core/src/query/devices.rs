@@ -23,7 +23,7 @@ use crate::state::{View, name_some};
 
 /// The serial ports that a task requests.
 pub(crate) fn of<'a>(view: &'a View, task: &Task) -> &'a [Device] {
-    view.task_settings(task).map(|settings| settings.devices.as_slice()).unwrap_or_default()
+    view.task_settings(task).map(|settings| settings.options.devices.as_slice()).unwrap_or_default()
 }
 
 /// The first of `devices` that the node does not offer.
@@ -68,7 +68,7 @@ pub(crate) fn kept_node(view: &View, task: &Task) -> Option<Id<Node>> {
 /// Whether the node's ports let it have a task of a global service.
 pub(crate) fn suit_global(view: &View, service: &Service, node: &Node) -> bool {
     use UpdateState::{RollbackCompleted, RollbackPaused, RollbackStarted};
-    let devices = &view.service_settings(service).devices;
+    let devices = &view.service_settings(service).options.devices;
     let state = service.update_state();
     let joined_with_update = || {
         matches!(state, Some(RollbackStarted | RollbackPaused | RollbackCompleted))
@@ -85,7 +85,7 @@ fn had_ports(view: &View, service: &Service, node: &Node) -> bool {
 
 /// The warnings for a spec that requests serial ports.
 pub fn device_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
-    let (devices, name) = (Device::of(spec), &spec.name);
+    let (devices, name) = (&spec.options().devices, &spec.name);
     let mut warnings = Vec::new();
     if devices.is_empty() {
         return warnings;

@@ -36,7 +36,7 @@ pub(crate) fn of<'a>(view: &'a View, service: &Service) -> Vec<&'a Service> {
         return Vec::new();
     }
     let settings = view.service_settings(service);
-    let needs = settings.depends_on.iter();
+    let needs = settings.options.depends_on.iter();
     needs
         .filter(|need| need.condition == DependencyCondition::CompletedSuccessfully)
         .filter_map(|need| view.service_named(&need.service))

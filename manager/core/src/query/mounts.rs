@@ -46,10 +46,7 @@ impl View {
 
     /// Whether `volume_affinity` is `required`, if the service or the swarm states it.
     pub(crate) fn stated_affinity(&self, spec: &ServiceSpec) -> Option<bool> {
-        match spec.labels.contains_key("skep.volume_affinity") {
-            true => Some(spec.requires_volumes()),
-            false => self.swarm_settings().requires_volumes,
-        }
+        spec.options().requires_volumes.or_else(|| self.swarm_settings().requires_volumes)
     }
 }
 

@@ -53,7 +53,8 @@ pub(crate) fn suits_version(
 ) -> bool {
     let settings = view.spec_settings(service, version);
     view.spec(service, version).is_some_and(|spec| constraint::all_hold(spec, node))
-        && settings.is_some_and(|it| crate::query::devices::missing(node, &it.devices).is_none())
+        && settings
+            .is_some_and(|it| crate::query::devices::missing(node, &it.options.devices).is_none())
 }
 
 /// The addresses of `nodes`.

@@ -47,7 +47,7 @@ pub(crate) fn tasks<'a>(view: &'a View, service: &Service) -> impl Iterator<Item
 /// The schedule of `task`, if it is a standing task.
 pub(crate) fn grant(view: &View, task: &Task) -> Option<ScheduleGrant> {
     let since = task.start_after.filter(|_| task.is_standing())?;
-    let mut grant = ScheduleGrant::new(view.task_settings(task)?.schedule.clone()?, since);
+    let mut grant = ScheduleGrant::new(view.task_settings(task)?.options.schedule.clone()?, since);
     let place = view.service(task.service).zip(view.node(task.node?));
     grant.is_forced = task.origin == Origin::Update;
     grant.is_ending = !place.is_some_and(|(service, node)| takes_runs(view, service, node))

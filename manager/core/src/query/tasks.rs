@@ -187,7 +187,7 @@ pub(crate) fn stays(view: &View, task: &Task) -> bool {
         && task.node.and_then(|node| view.node(node)).is_some_and(is_away)
         && view
             .service(task.service)
-            .is_some_and(|service| view.service_settings(service).stays_on_disconnect)
+            .is_some_and(|service| view.service_settings(service).options.stays_on_disconnect)
 }
 
 /// Makes nodes report the load of a service that sleeps or autoscales on requests.

@@ -91,7 +91,7 @@ pub(crate) fn may_exclude(view: &View, service: &Service) -> bool {
         && !service.update_state().is_some_and(UpdateState::is_over)
         && spares_tasks(view)
         && !(constraint::of(&service.spec).next().is_none()
-            && view.service_settings(service).devices.is_empty())
+            && view.service_settings(service).options.devices.is_empty())
 }
 
 /// Whether a change of placement or reservations spares the tasks that it cannot replace.

@@ -1,6 +1,6 @@
 //! Labels of a spec that the store reads into a service's settings.
 
-use skep_api::{BackupPlan, Id, MountKind, STACK_LABEL, Service, ServiceSpec};
+use skep_api::{Id, MountKind, STACK_LABEL, Service, ServiceSpec};
 
 /// The service and the slot that a command's job stands for, in templates and as the owner of stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,15 +29,9 @@ impl<'a> RunOf<'a> {
 /// The function call of a command's job. Admission refuses this label from users too.
 pub(crate) const INVOKE_LABEL: &str = "skep.invoke";
 
-pub(crate) fn is_local(spec: &ServiceSpec) -> bool {
-    spec.labels.get(TRAFFIC_LABEL).is_some_and(|value| value == "local")
-}
-
-pub(crate) const TRAFFIC_LABEL: &str = "skep.traffic";
-
 /// The full names of the volumes that `spec` chooses.
 pub(crate) fn volumes_of(spec: &ServiceSpec) -> Vec<String> {
-    let chosen = BackupPlan::chosen_volumes(&spec.labels);
+    let chosen = &spec.options().backup_volumes;
     chosen.iter().filter_map(|name| mounted_volume(spec, name)).map(str::to_owned).collect()
 }
 

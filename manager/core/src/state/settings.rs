@@ -6,44 +6,25 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::sync::Arc;
 
 use skep_api::{
-    Autoscale, Bytes, Dependency, DependencyCondition, Destination, EXTRA_HOSTS_LABEL,
-    FileExposure, FileSource, Id, LlmEndpoint, Mount, MountKind, OptionChange, RolloutStage,
-    STACK_LABEL, ScaleToZero, Schedule, Service, ServiceOption, ServiceOptions, ServiceSpec,
-    SpecVersion, StoreSpec, TEMPLATE_DRIVER_LABEL, Task, TriggerGrant, VOLUME_SIZE_LABEL,
-    parse_extra_hosts,
+    Autoscale, Bytes, DependencyCondition, FileSource, Id, Mount, MountKind, OptionChange,
+    RolloutStage, STACK_LABEL, ScaleToZero, Service, ServiceOption, ServiceOptions, ServiceSpec,
+    SpecVersion, TEMPLATE_DRIVER_LABEL, Task, VOLUME_SIZE_LABEL,
 };
 
 use super::{Tables, View};
 use crate::state::labels::{INVOKE_LABEL, RunOf};
 
-/// What the labels of one spec mean. Routes have their own index, in [`super::routes`].
+/// The options of one spec, and what follows from the rest of it.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ServiceSettings {
-    /// The options that are plain values.
-    pub(crate) options: ServiceOptions,
+    pub(crate) options: Arc<ServiceOptions>,
     /// The stack that the spec names; empty for none.
     pub(crate) stack: String,
-    /// The allowed destinations, unless the service leaves them to the swarm or its tenant.
-    pub(crate) egress: Option<Vec<Destination>>,
-    /// The serial ports that each task needs.
-    pub(crate) devices: Vec<skep_api::Device>,
-    /// The tasks' role in the Docker API.
-    pub(crate) docker_api: Option<skep_api::Role>,
-    pub(crate) extra_hosts: Vec<(String, IpAddr)>,
-    /// The secrets and configs that the components of a Spin app see.
-    pub(crate) exposed_files: Vec<FileExposure>,
     /// The server that the service stands for.
     pub(crate) external: Option<skep_api::ExternalServer>,
-    /// The endpoint for language models.
-    pub(crate) llm: Option<LlmEndpoint>,
-    pub(crate) upstreams: Vec<skep_api::Upstream>,
-    pub(crate) blobs: Option<skep_api::BlobBucket>,
-    pub(crate) connections: Vec<skep_api::ConnectionSettings>,
-    /// The declared stores, by label.
-    pub(crate) stores: BTreeMap<String, StoreSpec>,
     /// The mounts of the spec and of its image, each with its size limit.
     pub(crate) mounts: Vec<(Mount, Option<Bytes>)>,
     /// The spec's health check, completed by its image's.
@@ -54,28 +35,10 @@ pub(crate) struct ServiceSettings {
     /// Whether the restart delay grows in a crash loop. A delay that the user stated is fixed, even
     /// if it equals the default.
     pub(crate) backs_off: bool,
-    pub(crate) stays_on_disconnect: bool,
-    pub(crate) update_windows: Vec<skep_api::UpdateWindow>,
-    pub(crate) update_lock: Option<std::time::Duration>,
-    /// Whether other tasks reach it only on their own node.
-    pub(crate) is_local: bool,
     /// Whether it is a job that runs on a schedule instead of at each deploy.
     pub(crate) is_scheduled: bool,
-    pub(crate) schedule: Option<Schedule>,
-    pub(crate) depends_on: Vec<Dependency>,
-    /// Whether every task handles each message of a Redis or MQTT trigger.
-    pub(crate) delivers_to_all: bool,
-    pub(crate) message_attempts: Option<u32>,
-    pub(crate) event_timeout: Option<std::time::Duration>,
-    pub(crate) stall_timeout: Option<std::time::Duration>,
     /// The targets of the mounts whose volumes are not filled from the image.
     pub(crate) nocopy: Vec<String>,
-    pub(crate) any_listener: bool,
-    pub(crate) static_files: Vec<skep_api::StaticFiles>,
-    pub(crate) layer_mib: Option<u32>,
-    pub(crate) workers: Option<u32>,
-    /// Whether it runs again before each update of a service that waits for it to complete.
-    pub(crate) runs_before_update: bool,
     /// The stages of an update; empty if it has none.
     pub(crate) stages: Vec<RolloutStage>,
     /// Set for the job of a command: the service that it runs in.
@@ -104,64 +67,24 @@ impl ServiceSettings {
 
     pub(crate) fn parse(spec: &ServiceSpec) -> Self {
         let labels = &spec.labels;
-        let duration = |label: &str| skep_api::parse_duration(labels.get(label)?).ok();
         let component = crate::ImageDefaults::applied(&spec.task.component);
-        let docker_api = skep_api::DockerApi::role(spec);
+        let docker_api = spec.options().docker_api;
         let is_directory =
             |it: &&Mount| docker_api.is_none() || !skep_api::DockerApi::is_socket(it);
         let mounts = component.mounts.iter().filter(is_directory);
         let task_options =
             ServiceOption::ALL.iter().filter(|option| option.change == OptionChange::ReplacesTasks);
         Self {
-            options: ServiceOptions::of_admitted(labels),
+            options: spec.options().clone(),
             stack: labels.get(STACK_LABEL).cloned().unwrap_or_default(),
-            // An invalid list allows nothing.
-            egress: labels
-                .get(ServiceOptions::EGRESS)
-                .map(|text| Destination::parse_list(text).unwrap_or_default()),
-            devices: skep_api::Device::of(spec),
-            docker_api,
             external: skep_api::ExternalServer::of(spec),
-            extra_hosts: labels
-                .get(EXTRA_HOSTS_LABEL)
-                .and_then(|text| parse_extra_hosts(text).ok())
-                .unwrap_or_default(),
-            exposed_files: labels
-                .get(FileExposure::LABEL)
-                .and_then(|text| FileExposure::parse_list(text).ok())
-                .unwrap_or_default(),
-            upstreams: skep_api::Upstream::declared(labels),
-            blobs: skep_api::BlobBucket::declared(labels),
-            llm: labels.get(LlmEndpoint::LABEL).and_then(|text| LlmEndpoint::parse(text).ok()),
-            connections: skep_api::ConnectionSettings::declared(labels),
-            stores: StoreSpec::declared(labels),
             mounts: mounts.map(|it| (it.clone(), volume_size(it))).collect(),
             healthcheck: component.healthcheck.clone(),
             autoscale: spec.autoscale(),
             scale_to_zero: spec.scale_to_zero(),
             backs_off: spec.backs_off(),
-            stays_on_disconnect: spec.stays_on_disconnect(),
-            update_windows: update_windows(spec).unwrap_or_default(),
-            update_lock: skep_api::UpdateGuard::lock_lifetime(labels),
-            is_local: crate::state::labels::is_local(spec),
             is_scheduled: spec.is_scheduled(),
-            schedule: labels.get(Schedule::LABEL).and_then(|text| Schedule::parse(text).ok()),
-            depends_on: Dependency::of(labels),
-            delivers_to_all: labels.get(TriggerGrant::DELIVERY_LABEL).is_some_and(|to| to == "all"),
-            message_attempts: labels
-                .get(TriggerGrant::ATTEMPTS_LABEL)
-                .and_then(|text| text.parse().ok()),
-            event_timeout: duration(TriggerGrant::TIMEOUT_LABEL).filter(|limit| !limit.is_zero()),
-            stall_timeout: duration("skep.stall_timeout"),
             nocopy: spec.task.component.mounts.iter().filter_map(nocopy_target).collect(),
-            any_listener: labels.get("skep.any_listener").is_some_and(|text| text == "true"),
-            static_files: labels
-                .get(skep_api::StaticFiles::LABEL)
-                .and_then(|text| skep_api::StaticFiles::parse_list(text).ok())
-                .unwrap_or_default(),
-            layer_mib: labels.get("skep.layer_mib").and_then(|text| text.parse().ok()),
-            workers: labels.get("skep.workers").and_then(|text| text.parse().ok()),
-            runs_before_update: spec.runs_before_update(),
             stages: RolloutStage::of(spec).unwrap_or_default(),
             command_of: RunOf::of(spec).map(|origin| origin.service),
             invoke: labels.get(INVOKE_LABEL).cloned(),
@@ -176,7 +99,7 @@ impl ServiceSettings {
 
     /// Whether the service waits for another one to complete.
     pub(crate) fn has_migrations(&self) -> bool {
-        let mut conditions = self.depends_on.iter().map(|need| need.condition);
+        let mut conditions = self.options.depends_on.iter().map(|need| need.condition);
         conditions.any(|condition| condition == DependencyCondition::CompletedSuccessfully)
     }
 
@@ -241,10 +164,6 @@ impl View {
     }
 }
 
-fn update_windows(spec: &ServiceSpec) -> Option<Vec<skep_api::UpdateWindow>> {
-    skep_api::UpdateWindow::parse_list(spec.labels.get(skep_api::UpdateWindow::LABEL)?).ok()
-}
-
 fn nocopy_target(mount: &Mount) -> Option<String> {
     let MountKind::Volume { labels, .. } = &mount.kind else { return None };
     labels.contains_key(skep_api::VOLUME_NOCOPY_LABEL).then(|| mount.target.clone())
@@ -257,8 +176,6 @@ fn volume_size(mount: &Mount) -> Option<Bytes> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::tests::cluster;
     use crate::{Change, Store};
@@ -295,6 +212,6 @@ mod tests {
         spec.labels.insert(ServiceOptions::EGRESS.to_owned(), "what?".to_owned());
         let settings = view.service_settings(&proposed);
         assert!(!settings.backs_off);
-        assert_eq!(settings.egress, Some(Vec::new()), "an invalid list allows nothing");
+        assert_eq!(settings.options.egress, Some(Vec::new()), "an invalid list allows nothing");
     }
 }

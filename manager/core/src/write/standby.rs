@@ -92,8 +92,8 @@ fn task(view: &View, service: &Service, node: Id<Node>, slot: u64) -> Option<Tas
         || view.service_settings(service).options.offline_secrets.is_some();
     let is_possible = has_secrets
         && spec.reservations.generic.is_empty()
-        && view.service_settings(service).devices.is_empty()
-        && view.service_settings(service).docker_api.is_none()
+        && view.service_settings(service).options.devices.is_empty()
+        && view.service_settings(service).options.docker_api.is_none()
         && node.spec.availability == Availability::Active
         && spec.placement.constraints.iter().all(holds);
     if !is_possible {

@@ -107,9 +107,9 @@ pub(crate) fn grant(view: &View, task: &Task) -> Option<TriggerGrant> {
     let settings = view.task_settings(task)?;
     let sleeps = crate::query::tasks::sleeps(&view.service_settings(view.service(task.service)?));
     let mut grant = TriggerGrant {
-        delivers_to_all: settings.delivers_to_all,
-        attempts: settings.message_attempts.unwrap_or(TriggerGrant::ATTEMPTS_DEFAULT),
-        outlasts_outages: settings.message_attempts.is_none(),
+        delivers_to_all: settings.options.delivers_to_all,
+        attempts: settings.options.message_attempts.unwrap_or(TriggerGrant::ATTEMPTS_DEFAULT),
+        outlasts_outages: settings.options.message_attempts.is_none(),
         load_reports: sleeps.map(|sleeps| (sleeps.idle, sleeps.wait)),
         ..Default::default()
     };

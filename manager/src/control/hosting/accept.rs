@@ -191,7 +191,7 @@ fn conceal(key: &str, error: &Error) -> Error {
 
 /// The URLs of the routes of `services`, or else of their published ports.
 fn urls(view: &View, services: &[&Service], invitation: &Invitation) -> Vec<String> {
-    let routes = services.iter().flat_map(|it| RouteSpec::declared(&it.spec.labels));
+    let routes = services.iter().flat_map(|it| it.spec.options().routes.clone());
     let served = routes.filter(|it| it.wildcard_domain().is_none() && it.redirect_to.is_none());
     let mut urls = Vec::from_iter(served.map(|route| route_url(view, &route)));
     if urls.is_empty() {

@@ -85,7 +85,7 @@ impl Prepared {
                 return Err(Error::invalid(message)
                     .hint(format!("write `ports: [\"{}\"]` to get a free port", port.target)));
             }
-            let routes = RouteSpec::declared(&spec.labels);
+            let routes = &spec.options().routes;
             if let Some(route) = routes.iter().find(|it| !it.host.contains(&self.stack.stack)) {
                 return Err(Error::invalid(format!(
                     "only one visitor could have the route {route}"

@@ -46,8 +46,9 @@ impl Inner {
         let (image, wanted) = (spec.task.component.image.clone(), ComposedPart::declared(spec));
         let had = had.filter(|had| had.task.component.image == image);
         if let Some(had) = had.filter(|had| ComposedPart::declared(had) == wanted) {
-            spec.labels
-                .extend(had.labels.clone().into_iter().filter(|it| ComposedPart::is_label(&it.0)));
+            spec.labels.extend(
+                (*had.labels).clone().into_iter().filter(|it| ComposedPart::is_label(&it.0)),
+            );
             return Ok(());
         }
         if wanted.is_empty() {

@@ -61,8 +61,12 @@ fn an_object_that_is_gone_is_found_by_its_id_only() {
 }
 
 fn a_service(id: u128, name: &str, mode: Mode, with: &[(&str, &str)]) -> Service {
-    let spec =
-        ServiceSpec { name: name.to_owned(), mode, labels: labels(with), ..Default::default() };
+    let spec = ServiceSpec {
+        name: name.to_owned(),
+        mode,
+        labels: labels(with).into(),
+        ..Default::default()
+    };
     Service::new(Id::from_u128(id), spec)
 }
 

@@ -236,7 +236,7 @@ fn stored_labels_still_give_a_services_parts_and_bucket() {
     let spec = composed_with_blobs().spec;
     assert_eq!(skep_api::ComposedPart::declared(&spec).len(), 2);
     assert_eq!(spec.labels.keys().filter(|it| skep_api::ComposedPart::is_label(it)).count(), 3);
-    let bucket = skep_api::BlobBucket::declared(&spec.labels).expect("a bucket");
+    let bucket = spec.options().blobs.clone().expect("a bucket");
     assert_eq!(bucket.credentials_path, "/run/secrets/s3");
 }
 

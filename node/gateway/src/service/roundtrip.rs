@@ -204,7 +204,7 @@ prop_compose! {
         rollback in option::of(update()),
         endpoint in endpoint(),
     ) -> ServiceSpec {
-        ServiceSpec { name, labels, task, mode, update, rollback, endpoint }
+        ServiceSpec { name, labels: labels.into(), task, mode, update, rollback, endpoint }
     }
 }
 

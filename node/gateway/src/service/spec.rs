@@ -71,7 +71,7 @@ impl ServiceSpec {
         let mut task_template = TaskSpec::new(&spec.task, defaults);
         task_template.runtime = Some("container");
         let (mut labels, mut task_template) =
-            (spec.labels.clone(), serde_json::json!(task_template));
+            ((*spec.labels).clone(), serde_json::json!(task_template));
         preserved::restore(&mut labels, &mut task_template);
         Self {
             name: spec.name.clone(),

@@ -38,8 +38,7 @@ use std::fmt;
 use std::time::Duration;
 
 use skep_api::{
-    Id, Node, Service, ServiceOptions, Skew, Slot, Task, Tenant, Time, UpdateConfig, UpdateOrder,
-    UpdateState,
+    Id, Node, Service, Skew, Slot, Task, Tenant, Time, UpdateConfig, UpdateOrder, UpdateState,
 };
 use skep_manager_core::View;
 use skep_manager_core::calendar::SKEW_MAX;
@@ -262,9 +261,8 @@ fn overlaps(view: &View, service: &Service) -> bool {
     let specs = service.history.iter().map(|revision| &revision.spec);
     let mut specs = specs.chain(&service.previous).chain([&service.spec]);
     // A task that moves to a better place may run beside the one it takes over from, too.
-    let moves = |labels| ServiceOptions::parse(labels).is_ok_and(|options| options.rebalance);
     specs.any(|spec| {
-        first(spec.update.as_ref()) || first(spec.rollback.as_ref()) || moves(&spec.labels)
+        first(spec.update.as_ref()) || first(spec.rollback.as_ref()) || spec.options().rebalance
     })
 }
 

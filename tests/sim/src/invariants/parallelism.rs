@@ -1,6 +1,6 @@
 //! An update never has more tasks in flight than its config allows.
 
-use skep_api::{Origin, RolloutStage, ServiceOptions, Task};
+use skep_api::{Origin, RolloutStage, Task};
 
 use super::{Checked, config, is_lost};
 use crate::group::Applied;
@@ -18,7 +18,7 @@ pub(super) fn check(applied: &Applied) -> Checked {
             continue;
         }
         let most = config(service).map_or(1, |config| config.parallelism);
-        let options = ServiceOptions::parse(&service.spec.labels).unwrap_or_default();
+        let options = service.spec.options();
         // One that took too long is a failure, and no longer in flight.
         let is_late = |other: &Task| {
             let deadline = options.start_deadline;

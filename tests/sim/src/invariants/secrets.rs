@@ -33,6 +33,6 @@ pub(crate) fn may_run(view: &View, task: &Task) -> bool {
     let is_superseded = !task.is_wanted()
         && task.status.state.is_terminal()
         && super::others(view, task).any(|it| is_later(it) && it.status.is_established());
-    let stays = view.service(task.service).is_some_and(|it| it.spec.stays_on_disconnect());
+    let stays = view.service(task.service).is_some_and(|it| it.spec.options().stays_on_disconnect);
     task.is_active() || (stays && task.desired < TaskState::Remove && !is_superseded)
 }

@@ -17,7 +17,7 @@ pub(super) fn check(applied: &Applied) -> Checked {
         let node = old.node.and_then(|node| view.node(node));
         let (Some(node), Some(service)) = (node, view.service(old.service)) else { continue };
         let was_known = [&old.meta, &node.meta].iter().all(|meta| meta.version <= applied.seen);
-        let stays = service.spec.stays_on_disconnect()
+        let stays = service.spec.options().stays_on_disconnect
             && (old.desired, old.status.state) == (TaskState::Running, TaskState::Running)
             && node.status.state == NodeState::Down
             && node.spec.availability != Availability::Drain

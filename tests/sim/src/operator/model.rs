@@ -221,8 +221,7 @@ impl Model {
             self.releases[pin.release].loss.take_if(|loss| *loss == Loss::Removed);
         }
         if let Some(Intent::PinTo(_, file)) = &intent {
-            let labels = [(RouteSpec::LABEL.to_owned(), file.routes.clone())].into();
-            let exposure = app::exposure(&RouteSpec::declared(&labels));
+            let exposure = app::exposure(&RouteSpec::parse_stored(&file.routes));
             self.releases[file.release].exposure.extend(exposure);
         }
         self.written = intent;
@@ -272,12 +271,12 @@ impl Model {
         intent: Option<&Intent>,
     ) {
         let Some(number) = Release::number_of(spec) else { return };
-        let routes = RouteSpec::declared(&spec.labels);
+        let routes = spec.options().routes.clone();
         let exposure = app::exposure(&routes);
         let same_release = before.filter(|before| Release::number_of(before) == Some(number));
         // An edit of the routes alone applies at once, to the tasks of all releases.
         if let Some(before) = same_release {
-            let opened = app::opened(&RouteSpec::declared(&before.labels), &routes);
+            let opened = app::opened(&before.options().routes, &routes);
             self.releases.iter_mut().for_each(|known| known.exposure.extend(&opened));
         }
         let known = &mut self.releases[number];

@@ -162,7 +162,7 @@ impl Connectivity {
     fn stated(view: &View, service: &Service) -> Self {
         let (settings, stated) = (view.service_settings(service), &service.spec.endpoint.ports);
         let egress =
-            settings.egress.as_ref().map(|to| to.iter().map(ToString::to_string).collect());
+            settings.options.egress.as_ref().map(|to| to.iter().map(ToString::to_string).collect());
         let dynamic = Vec::from_iter(stated.iter().filter(|it| it.published == 0).cloned());
         let given = service.endpoint.ports.iter();
         let chosen =

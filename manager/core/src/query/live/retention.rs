@@ -92,7 +92,7 @@ pub(crate) fn revive(
     if record.versions.last().is_none_or(|last| last.until < version.0) {
         record.push(version, view.declared_routes(service.id).to_vec());
     }
-    record.set(version, &RouteSpec::declared(&spec.labels));
+    record.set(version, &spec.options().routes);
     record.normalised(view, service).put(view, service)
 }
 
@@ -175,7 +175,7 @@ pub(crate) fn needed_by(view: &View, id: Id<Service>) -> impl Iterator<Item = Co
         view.get_by_id::<RetainedRoutes>(id).into_iter().flat_map(|record| &record.versions);
     let stored = view.routes_of(id).iter().chain(retained.flat_map(|version| &version.routes));
     let previous = view.service(id).and_then(|service| rollout::previous_spec(view, service));
-    let previous = previous.into_iter().flat_map(|spec| RouteSpec::declared(&spec.labels));
+    let previous = previous.into_iter().flat_map(|spec| spec.options().routes.clone());
     stored.map(Cow::Borrowed).chain(previous.map(Cow::Owned))
 }
 
@@ -219,7 +219,7 @@ impl RetainedRoutes {
                 specs.range(version..).take_while(|(_, later)| !replaces_tasks(own, later)).last()
             });
             let spec = last.map_or(&service.spec, |(_, spec)| *spec);
-            record.push(version, RouteSpec::declared(&spec.labels));
+            record.push(version, spec.options().routes.clone());
         }
         record.pruned(view, service)
     }

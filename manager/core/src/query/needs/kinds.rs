@@ -2,7 +2,7 @@
 
 use skep_api::{
     Compat, Error, Id, Node, PublishMode, RouteTls, STACK_LABEL, Secret, Service, ServiceSpec,
-    StoreSpec, Task, TaskState,
+    Task, TaskState,
 };
 
 use super::{Cause, Dependent, Needs, Resource, digest_in};
@@ -32,7 +32,7 @@ impl Needs<'_> {
                 let own = service.map(|it| &it.meta.stack).filter(|it| !it.is_empty());
                 let stack = own.or(spec.labels.get(STACK_LABEL)).filter(|it| !it.is_empty());
                 stores::owner(stack.map(String::as_str), spec) == owner
-                    && stores::may_open(&StoreSpec::declared(&spec.labels), label, node.is_some())
+                    && stores::may_open(&spec.options().stores, label, node.is_some())
             }
             Resource::Image { .. } => self.is_image(&component.image),
             // A revision has the name of a secret's first version, and no ID.

@@ -56,7 +56,7 @@ fn of_services(view: &View, services: &[&Service]) -> Vec<Dependent> {
     let removed = BTreeSet::from_iter(services.iter().map(|it| it.id));
     let mut all = Vec::new();
     for waiter in view.services().filter(|it| !removed.contains(&it.id)) {
-        for need in &view.service_settings(waiter).depends_on {
+        for need in &view.service_settings(waiter).options.depends_on {
             if awaited(view, waiter, &need.service).is_some_and(|it| removed.contains(&it.id)) {
                 let reason = format!("its `depends_on` names {}", need.service);
                 all.push(dependent(("service", &waiter.spec.name, &waiter.meta.stack), reason));

@@ -128,7 +128,7 @@ pub(crate) fn awaits_verdict(view: &View, service: &Service) -> bool {
 
 /// Whether nodes may own the slots of `service`.
 pub(crate) fn stays(view: &View, service: &Service) -> bool {
-    view.service_settings(service).stays_on_disconnect
+    view.service_settings(service).options.stays_on_disconnect
         && service.job.is_none()
         && view.compat() == Compat::Skep
 }

@@ -64,7 +64,7 @@ pub(crate) fn upstreams(view: &View) -> impl Iterator<Item = (String, &str, Upst
     });
     lent.chain(view.services().flat_map(move |service| {
         let live = live_versions(view, service).into_iter();
-        live.flat_map(|version| Upstream::declared(&version.spec.labels)).map(move |it| {
+        live.flat_map(|version| version.spec.options().upstreams.clone()).map(move |it| {
             (format!("service {}", service.spec.name), service.meta.stack.as_str(), it)
         })
     }))

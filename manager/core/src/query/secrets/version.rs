@@ -151,8 +151,8 @@ pub(crate) fn label(labels: &mut BTreeMap<String, String>, name: &str, base: &st
 
 /// How many former versions to keep besides those in use: the highest setting among the services.
 pub(crate) fn kept<'a>(services: impl Iterator<Item = &'a ServiceSpec>) -> usize {
-    let wanted = services.map(|spec| ServiceOptions::parse(&spec.labels).unwrap_or_default());
-    let most = wanted.map(|options| options.keep_versions).max();
+    let valid = services.filter(|spec| ServiceOptions::check(&spec.labels).is_ok());
+    let most = valid.map(|spec| spec.options().keep_versions).max();
     most.unwrap_or(ServiceOptions::KEEP_VERSIONS_DEFAULT)
 }
 

@@ -103,7 +103,7 @@ pub(crate) fn of_node(view: &View, node: Id<Node>) -> BTreeMap<Id<Service>, Upda
         if is_offered(view, service, guarded_node(view, service, slot)?) {
             guard.offered = Some(service.spec_version.0);
             guard.image.clone_from(&service.spec.task.component.image);
-            guard.windows.clone_from(&view.service_settings(service).update_windows);
+            guard.windows.clone_from(&view.service_settings(service).options.update_windows);
         }
         if let Some(stopped) = overridden(view, service, node) {
             let is_old = |it: &&Task| {
@@ -140,9 +140,9 @@ pub(crate) fn clean_up(view: &View) -> Vec<Change> {
 pub(crate) fn guarded_node<'a>(view: &'a View, service: &Service, slot: Slot) -> Option<&'a Node> {
     let id = slot.node()?;
     let tasks = || view.tasks_in(service.id, slot).filter(|task| task.node.is_some());
-    let has_window = !view.service_settings(service).update_windows.is_empty();
+    let has_window = !view.service_settings(service).options.update_windows.is_empty();
     tasks().find(|task| {
-        has_window || view.task_settings(task).is_some_and(|it| it.update_lock.is_some())
+        has_window || view.task_settings(task).is_some_and(|it| it.options.update_lock.is_some())
     })?;
     let must_stop = |task: &Task| {
         !task.status.state.is_terminal()

@@ -68,7 +68,7 @@ pub fn device_states<'a>(view: &'a View, service: &Service) -> Vec<DeviceState<'
     if service.spec.mode != Mode::Global {
         return Vec::new();
     }
-    let stays = view.service_settings(service).stays_on_disconnect;
+    let stays = view.service_settings(service).options.stays_on_disconnect;
     let nodes = view.nodes().filter(|node| has_target(view, service, node));
     let states = nodes.filter_map(|node| {
         let slot = Slot::Node(node.id);

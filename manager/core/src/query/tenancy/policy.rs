@@ -18,9 +18,8 @@
 use std::path::{Component, Path};
 
 use skep_api::{
-    Destination, EXTRA_HOSTS_LABEL, Error, ErrorKind, LogGrant, MountKind, PortConfig, PublishMode,
-    Result, RouteSpec, Service, ServiceOptions, ServiceSpec, Task, TaskState, Tenant, excerpt,
-    format_duration, parse_extra_hosts,
+    Destination, Error, ErrorKind, LogGrant, MountKind, PortConfig, PublishMode, Result, RouteSpec,
+    Service, ServiceOptions, ServiceSpec, Task, TaskState, Tenant, excerpt, format_duration,
 };
 
 use super::grant::{LOG_FILES_MAX, STOP_GRACE_MAX, fit_log, log_bytes};
@@ -145,14 +144,14 @@ impl Check<'_> {
     fn routes(&self) -> Result<()> {
         let settings = self.view.swarm_settings();
         let shared = &settings.tenant_domain;
-        for RouteSpec { host, headers, .. } in RouteSpec::declared(&self.spec.labels) {
+        for RouteSpec { host, headers, .. } in &self.spec.options().routes {
             let is_set = |name: &&str| headers.get(*name).is_some_and(|value| !value.is_empty());
             if let Some(name) = SITE_WIDE_HEADERS.into_iter().find(is_set) {
                 return Err(self
                     .denied(&format!("the response header {name} on {host}"))
                     .hint("it can affect other hosts of the domain; remove it from `headers`"));
             }
-            let best = |of: &Tenant| longest_match(of, shared, &host);
+            let best = |of: &Tenant| longest_match(of, shared, host);
             let own = best(self.tenant);
             let takes_from = |other: &Tenant| {
                 let matches = |domain: &String| matches_wildcard(&host, domain);
@@ -180,9 +179,9 @@ impl Check<'_> {
                 return Err(self.denied_by("egress", &format!("egress to {to}")));
             }
         }
-        for (name, _) in parse_extra_hosts(label(EXTRA_HOSTS_LABEL)).unwrap_or_default() {
+        for (name, _) in &self.spec.options().extra_hosts {
             // Only `*` matches the empty name, and it allows every address anyway.
-            if ceiling.iter().any(|max| max.names(&name) && !max.names("")) {
+            if ceiling.iter().any(|max| max.names(name) && !max.names("")) {
                 return Err(self
                     .denied(&format!("the extra host {name}"))
                     .hint("names in the egress policy must be resolved by DNS; remove the entry"));
@@ -207,7 +206,7 @@ impl Check<'_> {
     }
 
     fn devices(&self) -> Result<()> {
-        let devices = skep_api::Device::of(self.spec);
+        let devices = &self.spec.options().devices;
         match devices.iter().find(|device| !self.tenant.policy.devices.contains(&device.source)) {
             Some(device) => {
                 Err(self.denied_by("devices", &format!("the device {}", device.source)))

@@ -33,7 +33,7 @@ pub(super) fn basic(view: &View, task: &Task) -> Option<Grant> {
     // A release, however, leaves earlier tasks their list.
     let retained = Connectivity::of(view, task).map(Connectivity::egress);
     let latest = current.as_deref().unwrap_or(settings);
-    let stated_egress = retained.as_ref().unwrap_or(&latest.egress).as_deref();
+    let stated_egress = retained.as_ref().unwrap_or(&latest.options.egress).as_deref();
     let networks_used = task.addresses.iter().map(|address| address.network);
     let grant = Grant {
         image: component.image.clone(),
@@ -198,7 +198,7 @@ impl Expander<'_> {
 
     /// The variable with the path of Docker's socket, if the task is granted it.
     fn docker_socket(&self) -> Option<(String, String)> {
-        self.view.task_settings(self.task)?.docker_api?;
+        self.view.task_settings(self.task)?.options.docker_api?;
         let mount = self.spec.task.component.mounts.iter().find(|it| DockerApi::is_socket(it));
         let path = mount.map_or(DockerApi::SOCKET, |it| it.target.as_str());
         Some((DockerApi::VARIABLE.to_owned(), self.expand(path)))

@@ -45,7 +45,9 @@ pub(super) fn local_services(
     network: Id<Network>,
 ) -> impl Iterator<Item = Id<Service>> {
     let services = view.services_on(network).chain(leaving(view, network));
-    services.filter(|service| view.service_settings(service).is_local).map(|service| service.id)
+    services
+        .filter(|service| view.service_settings(service).options.is_local)
+        .map(|service| service.id)
 }
 
 /// The tasks on a network that no name resolves to. They include those of lost nodes, because a

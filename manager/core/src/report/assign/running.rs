@@ -15,19 +15,19 @@ pub(super) fn complete(view: &View, task: &Task, mut grant: Grant) -> Option<Gra
     grant.reserved_memory_bytes = spec.task.reservations.memory.0;
     grant.volume_labels = super::grant::volume_labels(view, task, spec);
     grant.labels = settings.task_labels(spec, view.compat());
-    grant.stores = settings.stores.clone();
-    grant.any_listener = settings.any_listener;
-    grant.static_files.clone_from(&settings.static_files);
-    grant.hosts = settings.extra_hosts.clone();
+    grant.stores = settings.options.stores.clone();
+    grant.any_listener = settings.options.any_listener;
+    grant.static_files.clone_from(&settings.options.static_files);
+    grant.hosts = settings.options.extra_hosts.clone();
     grant.hostname = super::grant::hostname(view, task, spec);
-    grant.connections = settings.connections.clone();
-    grant.devices = settings.devices.clone();
-    grant.docker_api = settings.docker_api.is_some();
-    grant.exposed_files = settings.exposed_files.clone();
+    grant.connections = settings.options.connections.clone();
+    grant.devices = settings.options.devices.clone();
+    grant.docker_api = settings.options.docker_api.is_some();
+    grant.exposed_files = settings.options.exposed_files.clone();
     grant.external = settings.external.clone().map(Box::new);
-    grant.blobs = settings.blobs.clone().map(Box::new);
+    grant.blobs = settings.options.blobs.clone().map(Box::new);
     grant.upstreams = crate::write::admit::upstreams::grants(view, task);
-    grant.llm = settings.llm.clone().map(Box::new);
+    grant.llm = settings.options.llm.clone().map(Box::new);
     if let Some(check) = &settings.healthcheck {
         *grant.health_request = check.request();
         let command = check.shell_command(crate::query::rollout::workload(view, task));
@@ -41,11 +41,12 @@ pub(super) fn complete(view: &View, task: &Task, mut grant: Grant) -> Option<Gra
     *grant.storage = super::storage::grant(view, task, spec);
     grant.idle_stop_grace = super::finish::idle_stop_grace(view, task);
     grant.triggers = crate::write::triggers::grant(view, task).map(Box::new);
-    grant.event_timeout = settings.event_timeout;
-    grant.stall_timeout = settings.stall_timeout;
-    grant.update_lock = settings.update_lock;
-    grant.workers = settings.workers;
-    grant.layer_mib = if spec.task.component.read_only { Some(0) } else { settings.layer_mib };
+    grant.event_timeout = settings.options.event_timeout;
+    grant.stall_timeout = settings.options.stall_timeout;
+    grant.update_lock = settings.options.update_lock;
+    grant.workers = settings.options.workers;
+    grant.layer_mib =
+        if spec.task.component.read_only { Some(0) } else { settings.options.layer_mib };
     grant.nocopy = super::grant::nocopy(view, task, spec);
     grant.reports_requests = crate::query::rollout::failed_requests::is_reported(view, task);
     if settings.external.is_none() {

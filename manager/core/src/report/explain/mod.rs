@@ -62,7 +62,9 @@ pub fn explain_service(view: &View, service: &Service, now: Time) -> Explanation
     let settings = view.service_settings(service);
     let egress = match &settings.external {
         Some(server) => server_egress(view, service.id, server),
-        None => egress(view, service.id, networks(&service.spec), settings.egress.as_deref()),
+        None => {
+            egress(view, service.id, networks(&service.spec), settings.options.egress.as_deref())
+        }
     };
     Explanation { tasks, update: update::lines(view, service, now), egress: egress.describe() }
 }

@@ -74,7 +74,7 @@ pub(super) fn problems(view: &View, service: &Service, now: Time) -> Vec<Problem
         problems.push(problem("port-closed", format!("{fault} on {nodes}")));
     }
     let has_returned = |task: &Task| {
-        view.service_settings(service).stays_on_disconnect
+        view.service_settings(service).options.stays_on_disconnect
             && targets::target(view, service, task.slot).hold == Some(HoldReason::RolledBack)
     };
     if let Some(nodes) = nodes_where(&has_returned) {

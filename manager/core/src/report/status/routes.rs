@@ -113,7 +113,7 @@ fn task_errors(view: &View, service: &Service, healthy: usize) -> Vec<String> {
 /// Warnings for a deploy of `spec` about nodes that will not serve its routes, ways around their
 /// protection, and Traefik labels.
 pub fn route_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
-    let routes = RouteSpec::declared(&spec.labels);
+    let routes = spec.options().routes.clone();
     let traefik = crate::write::routes::traefik::warning(spec);
     if routes.is_empty() {
         return Vec::from_iter(traefik);

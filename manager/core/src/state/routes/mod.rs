@@ -35,7 +35,7 @@ impl Tables {
     pub(super) fn index_routes(&mut self, id: Id<Service>) {
         self.index.routes.take(id);
         let Some(service) = self.services.get(id) else { return };
-        let mut routes = RouteSpec::declared(&service.spec.labels);
+        let mut routes = service.spec.options().routes.clone();
         if let Some(merged) = self.retained_routes(id).map(|it| merge(&routes, &it.versions)) {
             self.index.routes.declared.insert(id, std::mem::replace(&mut routes, merged).into());
         }

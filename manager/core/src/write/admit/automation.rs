@@ -25,7 +25,7 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     if !stages.is_empty() {
         check_stages(spec, &stages)?;
     }
-    if spec.runs_before_update() {
+    if spec.options().runs_before_update {
         check_unscheduled(spec)?;
     }
     if let Some(text) = spec.labels.get(LlmEndpoint::LABEL) {

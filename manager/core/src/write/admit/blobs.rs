@@ -60,7 +60,8 @@ pub fn place_blobs(
 
 /// The warning for a secret that outlasts the option which kept it from the tasks.
 fn revealed_credentials(old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
-    let withheld = |spec: &ServiceSpec| Some(BlobBucket::declared(&spec.labels)?.credentials_path);
+    let withheld =
+        |spec: &ServiceSpec| Some(spec.options().blobs.as_ref()?.credentials_path.clone());
     let path = withheld(old).filter(|path| withheld(new).as_ref() != Some(path))?;
     crate::write::stores::has_secret_at(new, &path).then(|| {
         format!(
@@ -84,8 +85,8 @@ pub(crate) fn mount(spec: &ServiceSpec) -> Option<&Mount> {
 
 /// Where the blobs are, for a message.
 pub(crate) fn place(spec: &ServiceSpec) -> Option<String> {
-    if let Some(BlobBucket { bucket, .. }) = BlobBucket::declared(&spec.labels) {
-        return Some(bucket);
+    if let Some(BlobBucket { bucket, .. }) = &spec.options().blobs {
+        return Some(bucket.clone());
     }
     Some(match &mount(spec)?.kind {
         MountKind::Volume { source: Some(name), .. } => format!("volume {name}"),
@@ -204,7 +205,7 @@ mod tests {
             let (mut new, imports) = (spec(form), Vec::from_iter(import.map(str::to_owned)));
             let said = place_blobs(&view, &mut new, before.map(spec).as_ref(), &imports).concat();
             assert_eq!(place(&new).as_deref(), expected, "{before:?} {form}");
-            assert_eq!(new.requires_volumes(), expected == volume);
+            assert_eq!(new.options().requires_volumes == Some(true), expected == volume);
             assert!(warning.map_or(said.is_empty(), |it| said.contains(it)), "{form}: {said}");
         }
     }

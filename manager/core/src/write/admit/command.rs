@@ -272,7 +272,7 @@ impl<'a> Places<'a> {
         let settings = view.service_settings(service);
         let has_local_data = has_volumes(&service.spec)
             || settings.mounts.iter().any(|(it, _)| matches!(it.kind, MountKind::Bind { .. }))
-            || settings.stores.values().any(|store| store.scope == Some(StoreScope::Node));
+            || settings.options.stores.values().any(|store| store.scope == Some(StoreScope::Node));
         Self { view, service, tasks, has_local_data }
     }
 

@@ -25,8 +25,8 @@ impl View {
     pub fn role_of_task(&self, task: Id<Task>) -> Option<Role> {
         let task = self.task(task).filter(|task| !task.status.state.is_terminal())?;
         let service = self.service(task.service)?;
-        let own = self.task_settings(task)?.docker_api?;
-        let current = self.service_settings(service).docker_api?;
+        let own = self.task_settings(task)?.options.docker_api?;
+        let current = self.service_settings(service).options.docker_api?;
         limited_writer(self, &service.meta.stack).is_none().then_some(own.min(current))
     }
 }
@@ -105,7 +105,7 @@ fn check_credential(view: &View, spec: &AccessSpec) -> Result<()> {
 }
 
 fn is_granted(spec: &ServiceSpec) -> bool {
-    DockerApi::role(spec).is_some()
+    spec.options().docker_api.is_some()
 }
 
 fn lacks_option(spec: &ServiceSpec) -> bool {

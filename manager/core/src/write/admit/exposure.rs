@@ -11,8 +11,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
-    App, ConfigSpec, FileExposure, FileTemplates, LlmEndpoint, MountKind, Result, ServiceSpec,
-    StoreSpec, TEMPLATE_DRIVER_LABEL, excerpt,
+    App, ConfigSpec, FileExposure, FileTemplates, MountKind, Result, ServiceSpec,
+    TEMPLATE_DRIVER_LABEL, excerpt,
 };
 use skep_template::Template;
 
@@ -155,16 +155,14 @@ fn app_warnings(
         })
     });
     // The node reads a store's password, a language model's token and a private CA itself.
-    let connections = skep_api::ConnectionSettings::declared(&spec.labels);
-    let stores = StoreSpec::declared(&spec.labels).into_values();
-    let llm = spec.labels.get(LlmEndpoint::LABEL).and_then(|text| LlmEndpoint::parse(text).ok());
-    let bucket = skep_api::BlobBucket::declared(&spec.labels).map(|it| it.credentials_path);
-    let passwords = stores.filter_map(|store| store.redis?.password_file).chain(bucket);
-    let passwords: Vec<_> = passwords.chain(llm.and_then(|llm| llm.token_path)).collect();
+    let skep_api::ServiceOptions { connections, stores, blobs, llm, .. } = &**spec.options();
+    let passwords = stores.values().filter_map(|it| it.redis.as_ref()?.password_file.as_ref());
+    let passwords = passwords.chain(blobs.iter().map(|it| &it.credentials_path));
+    let passwords = Vec::from_iter(passwords.chain(llm.iter().flat_map(|it| &it.token_path)));
     let unread = targets.files().filter(|path| {
         readers_of(readers, path).is_none()
             && !connections.iter().any(|settings| settings.has_ca_at(path))
-            && passwords.iter().all(|password| password != path)
+            && passwords.iter().all(|password| *password != path)
             && !(0..app.components.len()).any(|index| sees(index, path))
     });
     let unread = unread.map(|path| {

@@ -12,7 +12,7 @@ pub fn bind_external(view: &View, spec: &mut ServiceSpec) -> Vec<String> {
     spec.task.component.labels.remove(ImageDefaults::LABEL);
     if server.addresses.iter().any(|address| address.host == HOST_GATEWAY_NAME)
         && spec.task.placement.constraints.is_empty()
-        && !crate::state::labels::is_local(spec)
+        && !spec.options().is_local
         && view.nodes().nth(1).is_some()
     {
         notices.push(format!(

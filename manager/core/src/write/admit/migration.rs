@@ -38,7 +38,7 @@ pub(super) fn add_runs(view: &View, actions: &[Action], changes: &mut Vec<Change
         for stored in migration::of(view, waiting) {
             let next = written.get(&stored.id).copied().unwrap_or(stored);
             let is_due = migration::has_failed(view, stored)
-                || (is_updated && view.service_settings(next).runs_before_update);
+                || (is_updated && view.service_settings(next).options.runs_before_update);
             let is_own =
                 view.service_settings(stored).stack == view.service_settings(waiting).stack;
             let is_new = is_due && is_own && !again.contains_key(&stored.id);
@@ -79,7 +79,7 @@ fn rerun(view: &View, stored: &Service, next: &Service) -> Service {
 /// its migration's.
 fn put_first(view: &View, changes: &mut [Change]) {
     let migrations: BTreeSet<_> = (changes.iter().filter_map(Change::written_service))
-        .flat_map(|written| view.service_settings(written).depends_on.clone())
+        .flat_map(|written| view.service_settings(written).options.depends_on.clone())
         .filter(|need| need.condition == DependencyCondition::CompletedSuccessfully)
         .map(|need| need.service)
         .collect();

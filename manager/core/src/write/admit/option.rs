@@ -25,7 +25,7 @@ pub(super) fn check(labels: &BTreeMap<String, String>) -> Result<()> {
             Error::invalid(format!("label {label}: unknown option `{key}`")).hint(suggestion(&key))
         );
     }
-    ServiceOptions::parse(labels).map(drop)
+    ServiceOptions::check(labels)
 }
 
 /// Rejects scale-to-zero for a service that nothing could wake or that has no replica count.

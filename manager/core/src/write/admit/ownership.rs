@@ -74,7 +74,7 @@ type Labels = BTreeMap<String, String>;
 /// Name and labels of an object that a stack can own.
 fn parts(object: &Object) -> Option<(&str, &Labels)> {
     match object {
-        Object::Service(o) => Some((&o.spec.name, &o.spec.labels)),
+        Object::Service(o) => Some((&o.spec.name, &*o.spec.labels)),
         Object::Network(o) => Some((&o.spec.name, &o.spec.labels)),
         Object::Secret(o) => Some((&o.spec.name, &o.spec.labels)),
         Object::Config(o) => Some((&o.spec.name, &o.spec.labels)),
@@ -133,7 +133,7 @@ impl Own<'_> {
         networks(&service.spec).try_for_each(|id| self.expect(Key::Network(id)))?;
         let is_tenant = self.view.tenant_of_stack(self.stack).is_some();
         // Waiting for another owner's service would reveal its state.
-        let mut needs = skep_api::Dependency::of(&service.spec.labels).into_iter();
+        let mut needs = service.spec.options().depends_on.iter();
         if let Some(need) = needs.find(|need| is_tenant && !self.is_named(&need.service)) {
             return Err(self.refusal(&format!("the dependency `{}`", need.service)));
         }
@@ -158,7 +158,7 @@ impl Own<'_> {
                 _ => {}
             }
         }
-        if let Some(device) = skep_api::Device::of(&service.spec).first().filter(|_| !is_tenant) {
+        if let Some(device) = &service.spec.options().devices.first().filter(|_| !is_tenant) {
             return Err(self.refusal(&format!("the device `{}`", device.source)));
         }
         // Access to a registry's image, and a tenant's to any, is proved when the image is pinned.

@@ -65,8 +65,8 @@ impl StackRequest {
     /// Adds the passwords from the web UI's form, which its file does not have.
     pub fn keep_logins(&mut self, view: &View) {
         let stored = || view.stack_services(&self.stack);
-        let routes = stored().flat_map(|service| RouteSpec::declared(&service.spec.labels));
-        let protected = Vec::from_iter(routes.filter(|route| route.login().is_some()));
+        let routes = stored().flat_map(|service| &service.spec.options().routes);
+        let protected = Vec::from_iter(routes.filter(|route| route.login().is_some()).cloned());
         for spec in self.services.iter_mut().filter(|_| !protected.is_empty()) {
             let own = stored().find(|old| old.spec.name.eq_ignore_ascii_case(&spec.name));
             RouteSpec::keep_logins(&mut spec.labels, own, &protected);

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{App, AppVariable, EventSource, FileTarget, ServiceSpec, TriggerGrant, excerpt};
+use skep_api::{App, AppVariable, EventSource, FileTarget, ServiceSpec, excerpt};
 
 use crate::query::live::retention::applied;
 use crate::state::{Change, Object, ServiceTriggers, View};
@@ -75,7 +75,7 @@ fn sessions(view: &View, spec: &ServiceSpec, app: &App) -> BTreeMap<([Vec<u8>; 2
 }
 
 fn divides(spec: &ServiceSpec) -> bool {
-    spec.labels.get(TriggerGrant::DELIVERY_LABEL).is_none_or(|to| to != "all")
+    !spec.options().delivers_to_all
 }
 
 /// Replaces each `{{ name }}` as a task does, except that Go templates in the values stay unrendered.

@@ -257,7 +257,7 @@ fn check_task(
     let (name, spec) = (&service.spec.name, swarm.spec_of(task).unwrap_or(&service.spec));
     let version = Service { spec: spec.clone(), ..service.clone() };
     admit_owner(swarm, request.stack, &mut [Change::Update(Object::Service(version))])?;
-    let has_api = swarm.task_settings(task).is_some_and(|it| it.docker_api.is_some());
+    let has_api = swarm.task_settings(task).is_some_and(|it| it.options.docker_api.is_some());
     if has_api && request.role < Role::Admin {
         let message = format!(
             "Permission denied: service {name} has the option `docker_api`, so reaching into its \

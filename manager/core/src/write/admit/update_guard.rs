@@ -12,13 +12,13 @@ use crate::state::{Change, Readiness, UpdateOverride, View, not_found};
 
 pub(super) fn check(spec: &ServiceSpec) -> Result<()> {
     let window = spec.labels.get(UpdateWindow::LABEL).map(|_| UpdateWindow::LABEL);
-    let lock = UpdateGuard::lock_lifetime(&spec.labels).map(|_| UpdateGuard::LOCK_LABEL);
+    let lock = spec.options().update_lock.map(|_| UpdateGuard::LOCK_LABEL);
     let Some(label) = window.or(lock) else { return Ok(()) };
     let (rule, hint) = if spec.mode.is_job() {
         ("does not apply to a job", "remove it; an update lets a scheduled run finish")
     } else if spec.mode != Mode::Global {
         ("needs a global service", "use `mode: global`, and select its nodes with a constraint")
-    } else if !spec.stays_on_disconnect() {
+    } else if !spec.options().stays_on_disconnect {
         (
             "needs `stay_on_disconnect`, because an outage would otherwise replace the task",
             "add `stay_on_disconnect: true` to `x-skep`, or the label skep.stay_on_disconnect=true",

@@ -80,7 +80,7 @@ pub(crate) fn check_secret<'a>(
 
 /// Whether the task has an upstream.
 pub(crate) fn has_any(view: &View, task: &Task) -> bool {
-    view.task_settings(task).is_some_and(|it| !it.upstreams.is_empty())
+    view.task_settings(task).is_some_and(|it| !it.options.upstreams.is_empty())
         || !Loan::upstreams_of(view, task.service).is_empty()
 }
 
@@ -97,9 +97,9 @@ pub(crate) fn grants(view: &View, task: &Task) -> Vec<UpstreamGrant> {
     else {
         return Vec::new();
     };
-    let own = settings.upstreams.iter().map(|it| (service.meta.stack.as_str(), it));
+    let own = settings.options.upstreams.iter().map(|it| (service.meta.stack.as_str(), it));
     let lent = Loan::upstreams_of(view, service.id).iter();
-    let lent = lent.filter(|it| settings.upstreams.iter().all(|own| own.name != it.name));
+    let lent = lent.filter(|it| settings.options.upstreams.iter().all(|own| own.name != it.name));
     Vec::from_iter(own.chain(lent.map(|it| ("", it))).map(|(stack, upstream)| UpstreamGrant {
         upstream: upstream.clone(),
         key: of_upstream(view, stack, upstream).map(|it| it.id),
@@ -114,8 +114,8 @@ pub(super) fn uses(view: &View, key: Key) -> bool {
 }
 
 fn check_spec(view: &View, stack: &str, spec: &ServiceSpec) -> Result<()> {
-    for upstream in Upstream::declared(&spec.labels) {
-        let key = Key::Secret(check_secret(view, stack, &upstream)?.id);
+    for upstream in &spec.options().upstreams {
+        let key = Key::Secret(check_secret(view, stack, upstream)?.id);
         if version::references(&spec.task.component)
             .any(|it| it == key || version::are_versions(view, it, key))
         {

@@ -197,7 +197,8 @@ pub(crate) fn admit(view: &View, changes: &[Change]) -> Result<()> {
 
 /// The warning for a service that chooses volumes while backups are disabled.
 pub fn warnings(view: &View, spec: &ServiceSpec) -> Option<String> {
-    let is_ignored = BackupSettings::of(view).is_none() && !chosen(spec).is_empty();
+    let is_ignored =
+        BackupSettings::of(view).is_none() && !spec.options().backup_volumes.is_empty();
     is_ignored.then(|| {
         format!(
             "the volumes of service {} are not backed up until an administrator runs `skep backup \
@@ -233,13 +234,10 @@ fn uses(spec: &ServiceSpec, secret: Id<Secret>) -> bool {
     spec.task.component.secrets.iter().any(|reference| reference.id == secret)
 }
 
-fn chosen(spec: &ServiceSpec) -> Vec<String> {
-    BackupPlan::chosen_volumes(&spec.labels)
-}
-
 fn check_volumes(spec: &ServiceSpec) -> Result<()> {
     let label = BackupPlan::VOLUMES_LABEL;
-    let Some(unknown) = chosen(spec).into_iter().find(|name| mounted_volume(spec, name).is_none())
+    let Some(unknown) =
+        spec.options().backup_volumes.iter().find(|name| mounted_volume(spec, name).is_none())
     else {
         return Ok(());
     };

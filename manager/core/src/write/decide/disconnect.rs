@@ -25,7 +25,7 @@ pub fn disconnected_nodes(view: &View, service: &Service) -> Vec<String> {
 /// The tasks of `service` that stay on nodes that are down.
 pub(super) fn staying<'a>(view: &'a View, service: &Service) -> impl Iterator<Item = &'a Task> {
     let settings = view.service_settings(service);
-    let may_stay = (settings.stays_on_disconnect || settings.is_scheduled)
+    let may_stay = (settings.options.stays_on_disconnect || settings.is_scheduled)
         && view.nodes_down().next().is_some();
     let tasks = may_stay.then(|| view.tasks_of(service.id));
     tasks.into_iter().flatten().filter(|task| stays(view, task))

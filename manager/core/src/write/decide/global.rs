@@ -200,7 +200,7 @@ fn is_replaced(view: &View, service: &Service, outdated: &Outdated<'_>, task: &T
     // The node went down during its turn, which stopped the new task and left this one.
     let was_interrupted = || {
         let newest = view.newest_in(service.id, task.slot);
-        view.service_settings(service).stays_on_disconnect
+        view.service_settings(service).options.stays_on_disconnect
             && newest.is_some_and(|newest| is_restarted(view, newest, view.time()))
     };
     over && outdated.is_outdated(task)

@@ -64,7 +64,8 @@ pub(crate) fn parts(
     let some = some.into_iter().map(|(service, slots)| (service, Part::Slots(slots)));
     let all = services.iter().filter(|id| is_job(**id)).map(|id| (*id, Part::All));
     // No event of their own tells that a dependency is met.
-    let gated = standing::jobs(view).filter(|it| !view.service_settings(it).depends_on.is_empty());
+    let gated =
+        standing::jobs(view).filter(|it| !view.service_settings(it).options.depends_on.is_empty());
     some.chain(all).chain(gated.map(|job| (job.id, Part::All))).collect_map()
 }
 

@@ -66,7 +66,7 @@ pub(crate) fn reconcile(view: &View, (service, slot): SlotKey) -> Vec<Change> {
     let mut latest_first = [newest].into_iter().chain(tasks.iter().rev().copied());
     let failure = latest_first.find(|task| is_failure(view, task) && has_stages(task));
     tasks.retain(|task| failure.is_none_or(|failure| failure.id != task.id));
-    let stays = view.task_settings(newest).is_some_and(|it| it.stays_on_disconnect);
+    let stays = view.task_settings(newest).is_some_and(|it| it.options.stays_on_disconnect);
     let rolled_back = owned_slot::last_rolled_back(view, service.id, slot);
     if (stays || rolled_back.is_some()) && service.job.is_none() && view.compat() == Compat::Skep {
         let needed = [rolled_back, owned_slot::last_established(view, service.id, slot)];

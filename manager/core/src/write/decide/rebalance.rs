@@ -68,7 +68,7 @@ pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
 
 /// Whether the service enables rebalancing and has no other work pending.
 fn may_move(view: &View, service: &Service) -> bool {
-    let options = view.service_settings(service).options;
+    let options = service.spec.options();
     let is_done = service.update_state().is_none_or(UpdateState::is_over);
     view.compat() == Compat::Skep
         && options.rebalance

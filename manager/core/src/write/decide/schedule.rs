@@ -31,7 +31,7 @@ use crate::state::{Change, Object, View};
 /// The runs of a scheduled job, as stored or, for a new schedule, as they are about to be.
 pub fn schedule_status(view: &View, service: &Service, now: Time) -> Option<ScheduleStatus> {
     let settings = view.service_settings(service);
-    let schedule = settings.schedule.as_ref()?;
+    let schedule = settings.options.schedule.as_ref()?;
     let mut status = stored(view, service.id).cloned().unwrap_or_default();
     adopt(&mut status, schedule, view.date(now));
     standing::merge_runs(view, service, &mut status);
@@ -42,7 +42,7 @@ pub fn schedule_status(view: &View, service: &Service, now: Time) -> Option<Sche
 pub(super) fn rewind(view: &View, now: Time) -> Vec<Change> {
     let rewind = |service: &Service| {
         let settings = view.service_settings(service);
-        let schedule = settings.schedule.as_ref()?;
+        let schedule = settings.options.schedule.as_ref()?;
         let before = stored(view, service.id).filter(|status| follows(status, schedule))?;
         let mut status = before.clone();
         followed::rewind(&mut status, &Timetable::new(schedule).ok()?, view.date(now));
@@ -58,7 +58,9 @@ pub(super) fn reconcile(view: &View, now: Time) -> Vec<Change> {
     let date = view.date(now);
     for service in view.scheduled() {
         let settings = view.service_settings(service);
-        let Some((schedule, job)) = settings.schedule.as_ref().zip(service.job) else { continue };
+        let Some((schedule, job)) = settings.options.schedule.as_ref().zip(service.job) else {
+            continue;
+        };
         let before = stored(view, service.id);
         if before.is_some_and(|status| awaits_next_run(status, schedule, job, date)) {
             continue;

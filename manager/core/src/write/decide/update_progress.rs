@@ -67,7 +67,7 @@ impl UpdatePolicy {
     pub(super) fn new(view: &View, service: &Service, stated: Option<&UpdateConfig>) -> Self {
         let compat = view.compat();
         let config = stated.cloned().unwrap_or_default();
-        let options = view.service_settings(service).options;
+        let options = service.spec.options();
         let deadline = options.start_deadline;
         let order = service.update_order(stated, compat);
         Self {

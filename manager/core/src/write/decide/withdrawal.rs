@@ -122,7 +122,7 @@ pub(super) fn next(
 pub(super) fn no_node(view: &View, service: &Service) -> String {
     let mut needs = Vec::from_iter(constraint::of(&service.spec).map(str::to_owned));
     let settings = view.service_settings(service);
-    needs.extend(settings.devices.iter().map(|device| format!("device {}", device.source)));
+    needs.extend(settings.options.devices.iter().map(|device| format!("device {}", device.source)));
     format!("no node matches its placement ({})", needs.join(", "))
 }
 

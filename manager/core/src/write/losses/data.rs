@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use skep_api::{
-    BLOBS_DIRECTORY, BackupPlan, ExternalServer, Mount, MountKind, Service, ServiceSpec, StoreSpec,
-    Task,
+    BLOBS_DIRECTORY, BackupPlan, ExternalServer, Mount, MountKind, Service, ServiceSpec, Task,
 };
 
 use crate::query::mounts::{mounted_by, source_of};
@@ -121,7 +120,7 @@ pub(super) fn backups(before: &View, after: &View, stored: &Service) -> Vec<Stri
 pub(super) fn servers(old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
     let [old, new] = [old, new].map(|spec| {
         let bound = ExternalServer::of(spec).into_iter().flat_map(|it| it.addresses);
-        let stores = StoreSpec::declared(&spec.labels).into_values().filter_map(|it| it.redis);
+        let stores = spec.options().stores.values().filter_map(|it| it.redis.as_ref());
         let stores = stores.map(|it| format!("{}:{}", it.host, it.port));
         BTreeSet::from_iter(bound.map(|it| it.to_string()).chain(stores))
     });

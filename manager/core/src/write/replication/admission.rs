@@ -59,7 +59,7 @@ fn is_relevant(view: &View, object: &Object) -> bool {
         Object::Service(service) => {
             let settings = view.service_settings(service);
             view.swarm_settings().replicate_stores
-                || settings.stores.values().any(|it| it.replicated.is_some())
+                || settings.options.stores.values().any(|it| it.replicated.is_some())
         }
         Object::Node(_) => view.tenants().next().is_some(),
         Object::Config(_) => object.is_record::<Tenant>() || object.is_record::<SwarmSettings>(),
@@ -71,7 +71,7 @@ fn check_service(before: &View, after: &View, service: &Service) -> Result<()> {
     let old = before.service(service.id);
     let settings = after.service_settings(service);
     let labels: BTreeSet<_> =
-        settings.stores.keys().map(String::as_str).chain([StoreSpec::DEFAULT]).collect();
+        settings.options.stores.keys().map(String::as_str).chain([StoreSpec::DEFAULT]).collect();
     for label in labels {
         let name = StoreName::of(after, service, label);
         let about = |mut error: Error| {
@@ -91,7 +91,7 @@ fn check_service(before: &View, after: &View, service: &Service) -> Result<()> {
 /// Whether `service` would have a store replicated that is not replicated yet.
 fn asks_for_copies(view: &View, service: &Service, name: &StoreName) -> bool {
     let settings = view.service_settings(service);
-    let spec = settings.stores.get(name.label());
+    let spec = settings.options.stores.get(name.label());
     let opens = match spec {
         Some(spec) => spec.scope != Some(StoreScope::Node),
         None => name.label() == StoreSpec::DEFAULT && uses_stores(service),

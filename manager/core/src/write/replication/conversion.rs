@@ -138,8 +138,9 @@ pub(super) fn is_replicated_when_new(view: &View, name: &StoreName) -> bool {
 
 /// What the store's services declare. `true` wins, so that no service weakens another's store.
 pub(super) fn declared(view: &View, name: &StoreName) -> Option<bool> {
-    let of =
-        |service: &Service| view.service_settings(service).stores.get(name.label())?.replicated;
+    let of = |service: &Service| {
+        view.service_settings(service).options.stores.get(name.label())?.replicated
+    };
     name.services(view).filter_map(of).max()
 }
 
@@ -148,7 +149,8 @@ fn declaring(view: &View, replicated: Option<bool>) -> Vec<StoreName> {
     let mut names = BTreeSet::new();
     for service in view.services() {
         let settings = view.service_settings(service);
-        let labels = settings.stores.iter().filter(|(_, spec)| spec.replicated == replicated);
+        let labels =
+            settings.options.stores.iter().filter(|(_, spec)| spec.replicated == replicated);
         names.extend(labels.map(|(label, _)| StoreName::of(view, service, label)));
     }
     names.into_iter().collect()

@@ -33,7 +33,7 @@ impl RevisionSpec {
                 attachment.target.clone_from(&network.spec.name);
             }
         }
-        let mut routes = RouteSpec::declared(&spec.labels);
+        let mut routes = spec.options().routes.clone();
         routes.iter_mut().for_each(|route| route.maintenance = None);
         set_maintenance(&mut spec, &routes);
         Self { spec, login }
@@ -46,7 +46,7 @@ impl RevisionSpec {
         if let Mode::Replicated { replicas } = &mut spec.mode {
             *replicas = 1;
         }
-        hash(&(spec, RouteSpec::declared(&self.spec.labels)))
+        hash(&(spec, &self.spec.options().routes))
     }
 
     /// Whether the digests are equal. Most specs differ in their tasks, which is cheaper to see.

@@ -65,7 +65,7 @@ impl History<'_> {
     /// tell, because 0.5.0 gave each replica count another.
     pub(super) fn code<'e>(&self, entry: &'e StackRevision) -> BTreeMap<&'e str, String> {
         let digests = entry.services.iter().filter_map(|(name, key)| match self.content(key) {
-            Some(content) if content.spec.runs_before_update() => None,
+            Some(content) if content.spec.options().runs_before_update => None,
             content => Some((&**name, content.map_or_else(|| key.clone(), |it| it.digest()))),
         });
         digests.collect_map()
@@ -149,7 +149,7 @@ pub(super) fn is_rolled_out(view: &View, service: &Service) -> bool {
 
 /// A migration shows in the service that waits for it, and a schedule's run says little about a deploy.
 fn is_failing(view: &View, service: &Service) -> bool {
-    if service.spec.runs_before_update() || service.spec.is_scheduled() {
+    if service.spec.options().runs_before_update || service.spec.is_scheduled() {
         return false;
     }
     if rollout::is_paused(service) || depends_on::holds_update(view, service) {

@@ -89,9 +89,9 @@ impl History<'_> {
         let is_pinnable = |service: &&Service| {
             self.spec(revision, &service.spec.name).is_some_and(|spec| {
                 [spec.mode, service.spec.mode] == [Mode::Global; 2]
-                    && !service.spec.runs_before_update()
+                    && !service.spec.options().runs_before_update
                     && constraint::all_hold(spec, node)
-                    && devices::missing(node, &skep_api::Device::of(spec)).is_none()
+                    && devices::missing(node, &spec.options().devices).is_none()
             })
         };
         members(self.view, self.stack).filter(is_pinnable).collect()

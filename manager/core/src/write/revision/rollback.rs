@@ -15,8 +15,8 @@ use std::collections::BTreeSet;
 use std::mem::discriminant;
 
 use skep_api::{
-    Error, ErrorKind, IdGen, Mode, NetworkSpec, Reference, RestartCondition, Result, RouteSpec,
-    STACK_LABEL, ServiceSpec, excerpt,
+    Error, ErrorKind, IdGen, Mode, NetworkSpec, Reference, RestartCondition, Result, STACK_LABEL,
+    ServiceSpec, excerpt,
 };
 
 use super::{History, members};
@@ -65,7 +65,7 @@ impl History<'_> {
         for (name, digest) in &revision.services {
             let mut current = members(view, stack).find(|it| it.spec.name == *name);
             // Even an unchanged one has run again for each later revision.
-            if current.is_some_and(|service| service.spec.runs_before_update()) {
+            if current.is_some_and(|service| service.spec.options().runs_before_update) {
                 let has_run = newest.is_some_and(|newest| newest.id != revision.id);
                 notes.extend(has_run.then(|| format!("migration {name} is not rolled back")));
                 continue;
@@ -79,7 +79,7 @@ impl History<'_> {
             if current.is_some_and(|service| content.is_of(view, service)) {
                 continue;
             }
-            if content.spec.runs_before_update() && current.is_none() {
+            if content.spec.options().runs_before_update && current.is_none() {
                 notes.push(format!("migration {name} was removed, and does not run again"));
                 continue;
             }
@@ -95,7 +95,8 @@ impl History<'_> {
                 continue;
             }
             let is_in_the_way = restored.iter().any(|spec| collide(spec, &added.spec));
-            let is_renamed = !added.spec.runs_before_update() && renamed.contains(name.as_str());
+            let is_renamed =
+                !added.spec.options().runs_before_update && renamed.contains(name.as_str());
             if prune == Prune::Remove || is_in_the_way || is_renamed {
                 steps.push(Step::Remove(added.id));
             } else {
@@ -152,7 +153,7 @@ impl History<'_> {
     fn only_in(&self, one: &StackRevision, other: &StackRevision) -> Vec<&ServiceSpec> {
         let names = one.services.keys().filter(|name| !other.services.contains_key(*name));
         let specs = names.filter_map(|name| self.spec(one, name));
-        specs.filter(|spec| !spec.runs_before_update()).collect()
+        specs.filter(|spec| !spec.options().runs_before_update).collect()
     }
 }
 
@@ -233,8 +234,10 @@ fn collide(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let shares_port = fixed.any(|a| {
         other.endpoint.ports.iter().any(|b| (a.protocol, a.published) == (b.protocol, b.published))
     });
-    let routes = RouteSpec::declared(&other.labels);
-    let shares_route = RouteSpec::declared(&one.labels)
+    let routes = &other.options().routes;
+    let shares_route = one
+        .options()
+        .routes
         .iter()
         .any(|a| routes.iter().any(|b| a.host == b.host && conflict(a, b)));
     shares_port || shares_route || one.name.eq_ignore_ascii_case(&other.name)

@@ -37,7 +37,7 @@ pub fn admit_routes(view: &View, visible: &View, changes: &[Change]) -> Result<(
     let written = changes.iter().filter_map(|change| match change {
         Change::Create(Object::Service(service)) | Change::Update(Object::Service(service)) => {
             let service: &Service = service;
-            Some((service.id, Some((service, RouteSpec::declared(&service.spec.labels)))))
+            Some((service.id, Some((service, service.spec.options().routes.clone()))))
         }
         Change::Remove(Key::Service(id)) => Some((*id, None)),
         _ => None,

@@ -37,8 +37,8 @@ fn switched_routes(old: &ServiceSpec, new: &ServiceSpec) -> Option<Vec<RouteSpec
     let after = new.labels.get(RouteSpec::LABEL).filter(|after| *after != before)?;
     let mut same = old.clone();
     same.labels.insert(RouteSpec::LABEL.to_owned(), after.clone());
-    let mut routes = RouteSpec::declared(&old.labels);
-    let wanted = RouteSpec::declared(&new.labels);
+    let mut routes = old.options().routes.clone();
+    let wanted = new.options().routes.clone();
     let mut switched = Vec::new();
     for (route, model) in routes.iter_mut().zip(&wanted) {
         if route.maintenance != model.maintenance {
@@ -64,7 +64,7 @@ mod tests {
         swarm.run(&script.join("\n"));
         let view = swarm.view();
         let spec = &view.service_named("web").unwrap().spec;
-        let is_on = RouteSpec::declared(&spec.labels)[0].maintenance.is_some();
+        let is_on = spec.options().routes[0].maintenance.is_some();
         (spec.task.component.image.clone(), is_on)
     }
 

@@ -16,7 +16,7 @@ pub(crate) fn with_edits(view: &View, service: &Service, target: &ServiceSpec) -
     let Some(kept) = previous_spec(view, service).filter(|it| !replaces_tasks(it, target)) else {
         return spec;
     };
-    let kept = RouteSpec::declared(&kept.labels);
+    let kept = kept.options().routes.clone();
     let kept = RouteTable::new(&kept);
     let (written, current) = (entries(target), entries(&service.spec));
     let (mut edited, mut switched) = (written.clone(), Vec::new());
@@ -81,5 +81,5 @@ fn narrowed(mut entry: Value, part: &RouteSpec) -> Value {
 fn entries(spec: &ServiceSpec) -> Vec<(RouteSpec, Value)> {
     let written = RouteSpec::written(&spec.labels);
     let long = written.into_iter().map(|it| if it.is_object() { it } else { json!({"host": it}) });
-    RouteSpec::declared(&spec.labels).into_iter().zip(long).collect()
+    spec.options().routes.clone().into_iter().zip(long).collect()
 }

@@ -168,7 +168,7 @@ impl StoreName {
     /// Refuses a store whose key-value data is in Redis, where only its tasks can reach it.
     pub fn check_keys_are_held(&self, view: &View) -> Result<()> {
         let server =
-            |of: &Service| view.service_settings(of).stores.get(&self.label)?.redis.clone();
+            |of: &Service| view.service_settings(of).options.stores.get(&self.label)?.redis.clone();
         let Some(server) = self.services(view).find_map(server) else { return Ok(()) };
         let message = format!("store {self} has its keys on the Redis server {}", server.host);
         Err(refused(message)
@@ -193,7 +193,7 @@ impl StoreName {
             None => self.owner.strip_prefix(LONE) == Some(lone_name(&service.spec)),
         };
         let may_open = |settings: &&ServiceSettings| {
-            stores::may_open(&settings.stores, &self.label, self.node.is_some())
+            stores::may_open(&settings.options.stores, &self.label, self.node.is_some())
         };
         let earlier = || {
             let live = crate::query::live::live_versions(view, service).into_iter();
@@ -314,9 +314,11 @@ pub(crate) fn has_secret_at(spec: &ServiceSpec, file: &str) -> bool {
 
 /// Refuses a store whose password is not one of the service's secrets.
 pub(crate) fn check_passwords(spec: &ServiceSpec) -> Result<()> {
-    for (label, store) in StoreSpec::declared(&spec.labels) {
-        let Some(file) = store.redis.and_then(|server| server.password_file) else { continue };
-        if !has_secret_at(spec, &file) {
+    for (label, store) in &spec.options().stores {
+        let Some(file) = store.redis.as_ref().and_then(|it| it.password_file.as_ref()) else {
+            continue;
+        };
+        if !has_secret_at(spec, file) {
             let message = format!("store `{label}`: the service has no secret at {file:?}");
             return Err(Error::invalid(message)
                 .hint("add the secret to the service, and set its target as `password_secret`"));
@@ -432,7 +434,7 @@ pub(crate) fn homes_serving(
 }
 
 fn opens(settings: &ServiceSettings, label: &str) -> bool {
-    label == StoreSpec::DEFAULT || settings.stores.contains_key(label)
+    label == StoreSpec::DEFAULT || settings.options.stores.contains_key(label)
 }
 
 fn stack<'a>(service: &'a Service, settings: &'a ServiceSettings) -> Option<&'a str> {

@@ -27,7 +27,8 @@ impl StoreName {
         task: &'a Task,
         node: Id<Node>,
     ) -> impl Iterator<Item = (Self, &'a StoreSpec)> {
-        let all = view.task_settings(task).into_iter().flat_map(|settings| &settings.stores);
+        let all =
+            view.task_settings(task).into_iter().flat_map(|settings| &settings.options.stores);
         let own = all.filter(|(_, spec)| spec.scope == Some(StoreScope::Node));
         own.filter_map(move |(label, spec)| {
             let owner = task_owner(view, task)?;
@@ -148,7 +149,7 @@ fn check_agreement<'a>(
     let wanted = is_per_node(&view.service_settings(service), &name.label);
     for other in all {
         let settings = view.service_settings(other);
-        if settings.stores.contains_key(&name.label)
+        if settings.options.stores.contains_key(&name.label)
             && is_per_node(&settings, &name.label) != wanted
             && name_of(other, &settings, &name.label) == *name
         {
@@ -166,7 +167,7 @@ pub(super) fn declared(view: &View) -> Vec<StoreName> {
     let mut names = Vec::new();
     for service in view.services() {
         let settings = view.service_settings(service);
-        let labels = settings.stores.keys().filter(|label| is_per_node(&settings, label));
+        let labels = settings.options.stores.keys().filter(|label| is_per_node(&settings, label));
         names.extend(labels.map(|label| name_of(service, &settings, label)));
     }
     names
@@ -234,7 +235,7 @@ fn declared_on(view: &View, node: Id<Node>) -> BTreeMap<String, Declared> {
 }
 
 pub(super) fn is_per_node(settings: &ServiceSettings, label: &str) -> bool {
-    settings.stores.get(label).is_some_and(|spec| spec.scope == Some(StoreScope::Node))
+    settings.options.stores.get(label).is_some_and(|spec| spec.scope == Some(StoreScope::Node))
 }
 
 fn name_of(service: &Service, settings: &ServiceSettings, label: &str) -> StoreName {

@@ -5,8 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
-    CollectMap, Mode, MountKind, Node, Quota, Result, RouteSpec, Service, ServiceSpec, Subnet,
-    Tenant,
+    CollectMap, Mode, MountKind, Node, Quota, Result, Service, ServiceSpec, Subnet, Tenant,
 };
 
 use crate::query::constraint::all_hold;
@@ -122,7 +121,7 @@ fn service_cost<'a>(
     let mut cost = vec![
         (Quota::Services, 1),
         (Quota::Ports, spec.endpoint.ports.len() as u64),
-        (Quota::Routes, RouteSpec::declared(&spec.labels).len() as u64),
+        (Quota::Routes, spec.options().routes.len() as u64),
         size(spec, login.map_or(0, |login| login.expose().len())),
     ];
     cost.extend(task_cost(spec).map(|(quota, each)| (quota, each.saturating_mul(tasks))));

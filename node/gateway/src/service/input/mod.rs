@@ -74,7 +74,7 @@ impl ServiceSpec {
         let update = |config: Option<UpdateConfig>| config.map(UpdateConfig::read).transpose();
         let spec = skep_api::ServiceSpec {
             name: self.name,
-            labels: self.labels,
+            labels: self.labels.into(),
             task,
             mode: self.mode.read()?,
             update: update(self.update_config)?,

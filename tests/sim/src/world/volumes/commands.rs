@@ -155,8 +155,11 @@ impl Site {
     fn deploy(&mut self, view: &View, stack: usize, host: Option<&String>) -> Result<Vec<Change>> {
         let stack = &self.stacks[stack];
         let owner = BTreeMap::from([(STACK_LABEL.to_owned(), stack.name.to_owned())]);
-        let mut spec =
-            ServiceSpec { name: stack.service(), labels: owner.clone(), ..ServiceSpec::default() };
+        let mut spec = ServiceSpec {
+            name: stack.service(),
+            labels: owner.clone().into(),
+            ..ServiceSpec::default()
+        };
         spec.mode = Mode::Replicated { replicas: stack.replicas };
         spec.labels.extend(stack.affinity.map(|it| ("skep.volume_affinity".into(), it.into())));
         spec.task.placement.constraints.extend(host.map(|it| format!("node.hostname=={it}")));

@@ -23,7 +23,6 @@ use skep_api::{Id, Mode, Network, Node, Service, Task};
 use crate::query::live::retaining;
 use crate::query::nodes::is_meant_for;
 use crate::query::owned_slot::{last_established, stays};
-use crate::state::labels::is_local;
 use crate::state::{Difference, Recompute, Standby, View, networks};
 use crate::write::stores::{self, StoreName};
 
@@ -54,7 +53,7 @@ impl Stale {
         };
         for service in services.iter().flatten().flatten() {
             stale.networks.extend(networks(&service.spec));
-            stale.all_nodes |= is_local(&service.spec);
+            stale.all_nodes |= service.spec.options().is_local;
             if stale.services.insert(service.id) {
                 view.tasks_of(service.id).for_each(|task| stale.add(task));
             }
@@ -107,7 +106,8 @@ impl Stale {
         let Difference { before, nodes, .. } = difference;
         for (_, task) in view.held() {
             let may_be_gated = view.service(task.service).is_some_and(|service| {
-                stays(view, service) && !view.service_settings(service).depends_on.is_empty()
+                stays(view, service)
+                    && !view.service_settings(service).options.depends_on.is_empty()
             });
             if may_be_gated && last_established(view, task.service, task.slot).is_some() {
                 self.nodes.extend(task.node);

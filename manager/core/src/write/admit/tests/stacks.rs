@@ -453,7 +453,7 @@ fn a_deploy_keeps_the_password_from_the_web_uis_form() {
         let summary = deploy(&mut cluster, with_routes(name, routes));
         assert_eq!(summary.ends_with("\n0 changes\n"), routes == same, "{summary}");
         let view = cluster.view();
-        let declared = RouteSpec::declared(&view.service_named(name).unwrap().spec.labels);
+        let declared = view.service_named(name).unwrap().spec.options().routes.clone();
         let secrets = declared.iter().map(|it| it.basic_auth.as_ref().map_or("-", |it| &it.secret));
         assert_eq!(Vec::from_iter(secrets).join(" "), expected, "{routes}");
     }

@@ -7,7 +7,8 @@ use super::*;
 fn warned(labels: &str) -> String {
     let labels = labels.replace("R.", "http.routers.").replace("M.", "http.middlewares.");
     let labels = labels.lines().filter_map(|line| line.trim().split_once('='));
-    let labels = labels.map(|(key, value)| (format!("traefik.{key}"), value.to_owned())).collect();
+    let labels = labels.map(|(key, value)| (format!("traefik.{key}"), value.to_owned()));
+    let labels = std::collections::BTreeMap::from_iter(labels).into();
     warning(&ServiceSpec { name: "web".to_owned(), labels, ..ServiceSpec::default() }).unwrap()
 }
 
