@@ -122,12 +122,12 @@ impl RouteSpec {
         parse::list(text)
     }
 
-    /// The routes in the labels of an admitted service.
-    pub fn declared(labels: &BTreeMap<String, String>) -> Vec<Self> {
-        labels.get(Self::LABEL).and_then(|text| parse::list(text).ok()).unwrap_or_default()
+    /// The routes in the value of an admitted service's label.
+    pub fn parse_stored(text: &str) -> Vec<Self> {
+        parse::list(text).unwrap_or_default()
     }
 
-    /// The entries of the label as they are written. [`Self::declared`] returns their routes first, in
+    /// The entries of the label as they are written. [`Self::parse_stored`] returns their routes first, in
     /// this order.
     pub fn written(labels: &BTreeMap<String, String>) -> Vec<serde_json::Value> {
         parse::written(labels.get(Self::LABEL).map_or("", String::as_str))
@@ -158,28 +158,19 @@ impl RouteSpec {
         self.options().next().is_some()
     }
 
-    /// Whether a node that ignored the options would serve the route wrongly.
-    pub fn needs_options(&self) -> bool {
-        self.options().any(|key| key != "compress")
-    }
-
     /// Whether the route is only for some clients.
     pub fn is_protected(&self) -> bool {
         self.basic_auth.is_some() || self.allow_from.is_some()
     }
 
-    /// A route with this host and path that nodes of every release answer with 503.
+    /// A route with this host and path that nodes answer with 503.
     pub fn closed(&self) -> Self {
-        Self { weight: Some(0), ..self.without_options() }
-    }
-
-    pub(crate) fn without_options(&self) -> Self {
         Self {
             host: self.host.clone(),
             path: self.path.clone(),
             port: self.port,
             strip_prefix: self.strip_prefix,
-            weight: self.weight,
+            weight: Some(0),
             max_body_bytes: self.max_body_bytes,
             rate_limit: self.rate_limit,
             tls: self.tls.clone(),

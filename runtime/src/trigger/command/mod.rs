@@ -158,12 +158,10 @@ async fn run(command: &Export, task: &Arc<Task>, instantiations: &Durations) -> 
     let mut store = store(command.engine(), task);
     // Declared after the store, so that it is dropped first.
     let _bodies = store.state().client.bodies.settle_on_drop();
-    if let Some(call) = &task.extension.grant.invoke {
+    if let Some(call) = &task.grant.invoke {
         return Box::pin(invoke::run(command, &mut store, task, call)).await;
     }
-    if let Some((modules, linked)) =
-        task.extension.snapshot_modules.as_ref().zip(command.component())
-    {
+    if let Some((modules, linked)) = task.snapshot_modules.as_ref().zip(command.component()) {
         let created = Box::pin(snapshot::create(&mut store, linked, modules)).await;
         return created
             .map_or_else(|it| trap::outcome(store.state(), &it), |()| Outcome::Exited(0));
