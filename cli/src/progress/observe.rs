@@ -143,7 +143,7 @@ pub(super) async fn volume_warnings(client: &Client, service: &Service) -> CliRe
 pub(super) fn migrations(service: &Service) -> Vec<String> {
     let needs = service.spec.options().depends_on.iter();
     let awaited = needs.filter(|need| need.condition == DependencyCondition::CompletedSuccessfully);
-    awaited.map(|need| need.service).collect()
+    awaited.map(|need| need.service.clone()).collect()
 }
 
 /// A migration of `waiting` whose current run has failed, with its tasks.

@@ -187,7 +187,7 @@ impl Found {
 
     /// The images that were loaded on only one manager, before the others joined.
     fn unlisted<'a>(&'a self, view: &'a View) -> impl Iterator<Item = (&'a String, &'a ImageInfo)> {
-        self.loaded.iter().filter(|(name, info)| {
+        self.loaded.iter().filter(move |(name, info)| {
             view.image_named(name).is_none_or(|listed| listed.info.digest != info.digest)
         })
     }

@@ -115,7 +115,7 @@ fn split_by_availability<'a>(
     for node in view.nodes() {
         let provided = node.description.capabilities().filter_map(|name| names.get(name).copied());
         let provided: Vec<&'a str> = provided.collect();
-        if all_hold(spec, node) && devices::missing(node, &ports).is_none() {
+        if all_hold(spec, node) && devices::missing(node, ports).is_none() {
             eligible.get_or_insert_default().extend(provided.iter().copied());
         }
         anywhere.extend(provided);

@@ -90,7 +90,7 @@ pub fn device_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
     if devices.is_empty() {
         return warnings;
     }
-    if view.nodes().all(|node| missing(node, &devices).is_some()) {
+    if view.nodes().all(|node| missing(node, devices).is_some()) {
         let paths = Vec::from_iter(devices.iter().map(|device| device.source.as_str()));
         warnings.push(format!(
             "service {name}: no node offers {} yet; start one with `--allow-device {}`",
@@ -99,7 +99,7 @@ pub fn device_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
         ));
     }
     let kind = if devices.iter().any(|it| it.unit().is_some()) { "device" } else { "serial port" };
-    let [blocking, stopping] = nodes_without_ports(view, spec, &devices).unwrap_or_default();
+    let [blocking, stopping] = nodes_without_ports(view, spec, devices).unwrap_or_default();
     if let Some(nodes) = stopping {
         warnings.push(format!(
             "service {name}: its tasks will stop on nodes that do not offer its {kind}s \

@@ -158,13 +158,13 @@ impl Check<'_> {
                 best(other) > own
                     || (other.id != self.tenant.id && other.domains(shared).iter().any(matches))
             };
-            if own.is_some() && is_reserved_host(settings, &host) {
+            if own.is_some() && is_reserved_host(settings, host) {
                 return Err(self
                     .denied(&format!("a route for {host}"))
                     .hint("an administrator has reserved this host; use another one"));
             }
             if own.is_none() || self.view.tenants().any(takes_from) {
-                return Err(self.denied_route(&self.tenant.domains(shared), &host));
+                return Err(self.denied_route(&self.tenant.domains(shared), host));
             }
         }
         Ok(())

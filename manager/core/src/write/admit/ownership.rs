@@ -158,7 +158,7 @@ impl Own<'_> {
                 _ => {}
             }
         }
-        if let Some(device) = &service.spec.options().devices.first().filter(|_| !is_tenant) {
+        if let Some(device) = service.spec.options().devices.first().filter(|_| !is_tenant) {
             return Err(self.refusal(&format!("the device `{}`", device.source)));
         }
         // Access to a registry's image, and a tenant's to any, is proved when the image is pinned.

@@ -205,7 +205,8 @@ impl StoreName {
 
     /// The largest size that a service declares, or the default.
     pub fn size_bytes(&self, view: &View) -> u64 {
-        let size = |of: &Service| self.settings_in(view, of)?.stores.get(&self.label)?.size_bytes;
+        let size =
+            |of: &Service| self.settings_in(view, of)?.options.stores.get(&self.label)?.size_bytes;
         view.services().filter_map(size).max().unwrap_or(StoreSpec::SIZE_DEFAULT.0)
     }
 

@@ -107,15 +107,15 @@ pub(crate) fn admit_store_scopes(view: &View, changes: &[Change]) -> Result<()> 
     for service in written.values().flatten() {
         let new = view.service_settings(service);
         let old = view.service(service.id).map(|old| view.service_settings(old));
-        if old.as_ref().is_some_and(|old| old.stores == new.stores) {
+        if old.as_ref().is_some_and(|old| old.options.stores == new.options.stores) {
             continue;
         }
-        let earlier = old.iter().flat_map(|old| old.stores.keys());
-        for label in BTreeSet::from_iter(new.stores.keys().chain(earlier)) {
+        let earlier = old.iter().flat_map(|old| old.options.stores.keys());
+        for label in BTreeSet::from_iter(new.options.stores.keys().chain(earlier)) {
             let name = name_of(service, &new, label);
             let was_per_node = old.as_ref().is_some_and(|old| is_per_node(old, label));
             check_change(view, &name, &new, was_per_node)?;
-            if new.stores.contains_key(label) {
+            if new.options.stores.contains_key(label) {
                 check_agreement(view, &name, service, after())?;
             }
         }
