@@ -25,7 +25,7 @@ pub use base::duration::{
 };
 pub use base::durations::{DURATION_BOUNDS_US, DurationCounts, Durations};
 pub use base::error::{Error, ErrorKind, Result};
-pub use base::error_code::{CodedError, ErrorCode, RetryAfter};
+pub use base::error_code::{ErrorCode, ErrorDetail, Subject};
 pub use base::filter::has_labels;
 pub use base::id::{Id, IdGen, IdParseError};
 pub use base::ordering::{CollectMap, OrderBy, map_of};
@@ -37,15 +37,14 @@ pub use base::time::{Skew, Time};
 pub use base::timetable::{Timetable, zoned_time};
 pub use base::token_bucket::{RefillRate, TokenBucket};
 pub use base::units::{Bytes, NanoCpus, ParseUnitError};
-pub use call_options::{AnyCopy, Leaving, LossesFirst, MarkedEnd, MovingVolumes, Pruning};
-pub use codec::{Detail, FrozenLabels, ItemDecoder, Notice, Provisioner, Subject, TaskCause};
+pub use call_options::LossesFirst;
+pub use codec::{Detail, FrozenLabels, ItemDecoder, Notice, Provisioner, TaskCause};
 pub use image::allowed_host::AllowedHost;
 pub use image::app::{App, AppComponent, AppRoute, AppVariable, RouteHandler, StaticSite};
 pub use image::app_route::{RouteCaptures, RoutePattern};
 pub use image::component::{Digest, DigestError, ImageInfo, Need, WorkloadKind};
 pub use image::composition::{ComposedPart, PartRole};
 pub use image::entry_script::EntryScript;
-pub use image::image_settings::ImageSettings;
 pub use image::reference::Reference;
 pub use image::trigger::TriggerKind;
 pub use image::{shell, site_rules, spin_abi};
@@ -65,7 +64,7 @@ pub use node::grant::{
 pub use node::item::{Item, ItemKey, ItemUpdate};
 pub use node::node_runs::{NodeRuns, RunTotals, ScheduleGrant};
 pub use node::session_timing::SessionTiming;
-pub use node::slot::{SlotGrant, Verdict, WritesRefused};
+pub use node::slot::{SlotGrant, Verdict};
 pub use node::standard_streams::StandardStreams;
 pub use node::storage::{StorageGrant, TenantStorage, Tombstone, Tombstones};
 pub use node::store::{

@@ -49,25 +49,3 @@ impl Records {
             .map_err(|error| Error::invalid(format!("invalid records: {error}")))
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::RetryAfter;
-
-    #[test]
-    fn the_parts_of_a_later_release_are_ignored_and_kept() {
-        let sent = r#"{"later":[1],"retry-after":{"later":true,"seconds":9}}"#;
-        let mut records = Records::decode(sent.as_bytes()).unwrap();
-        assert_eq!(records.get().unwrap(), Some(RetryAfter::new(9)));
-        assert_eq!(records.encode(), sent.as_bytes());
-        records.put(&RetryAfter::new(1));
-        assert_eq!(records.encode(), br#"{"later":[1],"retry-after":{"seconds":1}}"#);
-    }
-
-    #[test]
-    fn an_invalid_record_is_not_a_missing_one() {
-        assert_eq!(Records::default().get::<RetryAfter>(), Ok(None));
-        assert!(Records::decode(br#"{"retry-after":"9"}"#).unwrap().get::<RetryAfter>().is_err());
-    }
-}

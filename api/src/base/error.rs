@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::{ErrorCode, ErrorDetail, ServiceOptions, Subject};
+
 /// The kind of an error. Each variant lists its gRPC and HTTP status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ErrorKind {
@@ -55,7 +57,7 @@ impl ErrorKind {
     }
 }
 
-/// An error for a user.
+/// An error for a user. Its texts may change, so a program reads only the other fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
     /// What kind it is.
@@ -64,6 +66,12 @@ pub struct Error {
     pub message: String,
     /// The fix, shown after `hint: `.
     pub hint: Option<String>,
+    /// Its cause, if a caller needs more than the kind.
+    pub code: Option<ErrorCode>,
+    /// A value that a caller needs.
+    pub detail: Option<Box<ErrorDetail>>,
+    /// The part of a stack that was refused.
+    pub subject: Option<Box<Subject>>,
 }
 
 /// A result whose error can be shown to a user.
@@ -72,12 +80,26 @@ pub type Result<T> = std::result::Result<T, Error>;
 impl Error {
     /// An error of that kind.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), hint: None }
+        Self { kind, message: message.into(), hint: None, code: None, detail: None, subject: None }
     }
 
     /// A validation error.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::InvalidArgument, message)
+    }
+
+    /// The value of a service option's `label` breaks `rule`.
+    pub fn invalid_option(label: &str, rule: impl Into<String>) -> Self {
+        let (name, rule) = (label.strip_prefix(ServiceOptions::PREFIX).unwrap_or(label), rule.into());
+        Self::invalid(format!("label {label}: {rule}"))
+            .with_detail(ErrorDetail::InvalidOption { name: name.to_owned(), rule })
+    }
+
+    /// Swarm's error for an autolocked manager that has not been given its unlock key.
+    pub fn locked() -> Self {
+        let message = "Swarm is encrypted and needs to be unlocked before it can be used. Please \
+                       use \"skep swarm unlock\" to unlock it.";
+        Self::new(ErrorKind::Unavailable, message).with_code(ErrorCode::Locked)
     }
 
     /// A missing object.
@@ -95,6 +117,30 @@ impl Error {
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
+    }
+
+    /// The same error with a code.
+    #[must_use]
+    pub fn with_code(self, code: ErrorCode) -> Self {
+        Self { code: Some(code), ..self }
+    }
+
+    /// The same error with a detail.
+    #[must_use]
+    pub fn with_detail(self, detail: ErrorDetail) -> Self {
+        Self { detail: Some(Box::new(detail)), ..self }
+    }
+
+    /// The same error with a subject.
+    #[must_use]
+    pub fn about(self, subject: Subject) -> Self {
+        Self { subject: Some(Box::new(subject)), ..self }
+    }
+
+    /// The same error with an [`ErrorDetail::Setting`].
+    #[must_use]
+    pub fn in_setting(self, path: &str) -> Self {
+        self.with_detail(ErrorDetail::Setting(path.to_owned()))
     }
 }
 

@@ -35,14 +35,14 @@ impl Timetable {
         let label = Schedule::LABEL;
         let zone = zone(&schedule.timezone).ok_or_else(|| {
             let zone = excerpt(&schedule.timezone);
-            Error::invalid(format!("label {label}: `{zone}` is not a known time zone"))
+            Error::invalid_option(label, format!("`{zone}` is not a known time zone"))
                 .hint("use an IANA name such as `Europe/Berlin` or `UTC`")
         })?;
         let parser =
             CronParser::builder().sloppy_ranges(true).fixed_time_rule(FixedTimeRule::NoWildcard);
         let refused = |reason: String| {
             let cron = excerpt(&schedule.cron);
-            Error::invalid(format!("label {label}: `{cron}` is not a cron expression: {reason}"))
+            Error::invalid_option(label, format!("`{cron}` is not a cron expression: {reason}"))
                 .hint("the fields are minute, hour, day, month and weekday, as in `0 3 * * MON`")
         };
         let cron = parser.build().parse(&schedule.cron);

@@ -46,5 +46,4 @@ mod texts;
 pub use self::decoder::ItemDecoder;
 pub use self::frozen_labels::FrozenLabels;
 pub use self::provisioner::Provisioner;
-pub(crate) use self::texts::DiskSymptom;
-pub use self::texts::{Detail, Notice, Subject, TaskCause};
+pub use self::texts::{Detail, Notice, TaskCause};

@@ -5,19 +5,14 @@
 //! nothing. In a pattern, `%` stands for one word and `*` for any text.
 
 mod detail;
-mod disk;
-mod error_code;
 mod notice;
-mod subject;
 mod task_cause;
 #[cfg(test)]
 mod tests;
 mod verdict;
 
 pub use self::detail::Detail;
-pub(crate) use self::disk::DiskSymptom;
 pub use self::notice::Notice;
-pub use self::subject::Subject;
 pub use self::task_cause::TaskCause;
 
 const WILDCARDS: [char; 2] = ['%', '*'];

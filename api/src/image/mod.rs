@@ -6,7 +6,6 @@ pub(crate) mod app_route;
 pub(crate) mod component;
 pub(crate) mod composition;
 pub(crate) mod entry_script;
-pub(crate) mod image_settings;
 pub(crate) mod reference;
 pub mod shell;
 pub mod site_rules;

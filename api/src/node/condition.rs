@@ -10,7 +10,7 @@ use std::task::{Poll, Waker};
 
 use parking_lot::Mutex;
 
-use crate::codec::DiskSymptom;
+use super::disk_symptom::DiskSymptom;
 use crate::{Node, Skew};
 
 /// A fault of a node.

@@ -5,6 +5,7 @@ pub(crate) mod backup;
 pub(crate) mod binds;
 pub mod capability;
 pub(crate) mod condition;
+mod disk_symptom;
 pub(crate) mod extension;
 pub(crate) mod grant;
 pub(crate) mod item;

@@ -68,7 +68,7 @@ impl Record for NodeRuns {
 
 /// Numbers of runs, by the name of their state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct RunTotals(BTreeMap<String, u64>);
+pub struct RunTotals(pub BTreeMap<String, u64>);
 
 impl RunTotals {
     /// The states of runs that are over.
@@ -91,10 +91,6 @@ impl RunTotals {
             self.0.insert(state.name().to_owned(), self.get(state).saturating_add(count));
         }
     }
-}
-
-impl Record for RunTotals {
-    const KIND: &'static str = "run-totals";
 }
 
 impl fmt::Display for RunTotals {

@@ -36,14 +36,6 @@ pub enum Verdict {
     RolledBack,
 }
 
-/// Sent beside the response to a heartbeat while managers can store nothing, and so replace no task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct WritesRefused {}
-
-impl crate::Record for WritesRefused {
-    const KIND: &'static str = "writes-refused";
-}
-
 impl TaskStatus {
     /// Whether the task has run, and was confirmed if it had to be. Its slot may then return to its
     /// version.

@@ -95,7 +95,7 @@ impl StoreSpec {
 
     /// Parses the value of the option. Errors never repeat a URL, which could hold a password.
     pub fn parse_all(value: &str) -> Result<BTreeMap<String, Self>> {
-        let invalid = |rule: String| Error::invalid(format!("label {}: {rule}", Self::OPTION));
+        let invalid = |rule: String| Error::invalid_option(Self::OPTION, rule);
         let stores: BTreeMap<String, Option<BTreeMap<String, Value>>> = serde_json::from_str(value)
             .map_err(|_| {
                 invalid(r#"must be a mapping like `{"cache": {"size": "1GB"}}`"#.into())

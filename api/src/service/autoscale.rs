@@ -135,5 +135,5 @@ fn cpu_target(text: &str, whole: u64) -> Option<u64> {
 }
 
 fn invalid(what: &str) -> Error {
-    Error::invalid(format!("label {}: {what}", Autoscale::LABEL))
+    Error::invalid_option(Autoscale::LABEL, what)
 }

@@ -34,7 +34,7 @@ impl BlobBucket {
 
     /// Parses the label's value. Errors repeat no value, because one may contain a password.
     pub fn parse(text: &str) -> Result<Self> {
-        let invalid = |rule: &str| Error::invalid(format!("label {}: {rule}", Self::LABEL));
+        let invalid = |rule: &str| Error::invalid_option(Self::LABEL, rule);
         let mut fields: BTreeMap<String, String> = serde_json::from_str(text).map_err(|_| {
             invalid(
                 r#"must be a mapping like `{"bucket": "s3://media", "credentials_secret": "s3"}`"#,

@@ -33,7 +33,7 @@ impl ConnectionSettings {
     /// Parses the label's value. Errors never repeat an invalid destination, which may be a URL
     /// with a password.
     pub fn parse_all(text: &str) -> Result<Vec<Self>> {
-        let invalid = |rule: &str| Error::invalid(format!("label {}: {rule}", Self::LABEL));
+        let invalid = |rule: &str| Error::invalid_option(Self::LABEL, rule);
         let entries: BTreeMap<String, BTreeMap<String, Value>> = serde_json::from_str(text)
             .map_err(|_| invalid(r#"must be a mapping like `{"db:5432": {"pool_size": 10}}`"#))?;
         let (count, max) = (entries.len(), Destination::LIST_MAX);

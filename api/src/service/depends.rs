@@ -47,10 +47,7 @@ impl Dependency {
         let parts: Vec<&str> = text.split(',').map(str::trim).filter(|p| !p.is_empty()).collect();
         if parts.len() > Self::COUNT_MAX {
             let (count, max) = (parts.len(), Self::COUNT_MAX);
-            return Err(Error::invalid(format!(
-                "label {}: a service may depend on at most {max} others, got {count}",
-                Self::LABEL
-            )));
+            return Err(Error::invalid_option(Self::LABEL, format!("a service may depend on at most {max} others, got {count}")));
         }
         parts.into_iter().map(Self::parse).collect()
     }
@@ -64,7 +61,7 @@ impl Dependency {
 
     fn parse(text: &str) -> Result<Self> {
         let refused = |rule: &str| {
-            Err(Error::invalid(format!("label {}: `{text}` must be {rule}", Self::LABEL)))
+            Err(Error::invalid_option(Self::LABEL, format!("`{text}` must be {rule}")))
         };
         let (service, condition) = text.split_once(':').unwrap_or((text, "started"));
         let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');

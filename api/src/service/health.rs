@@ -217,7 +217,7 @@ const FORMS: &str = "write it as [\"HTTP\", \"/path\"], [\"HTTP\", \"/path\", \"
                      [\"TCP\", \"8080\"], [\"CMD\", \"argument\"] or [\"NONE\"]";
 
 fn refused(message: &str, hint: &str) -> Error {
-    Error::invalid(format!("health check: {message}")).hint(hint)
+    Error::invalid(format!("health check: {message}")).hint(hint).in_setting("healthcheck.test")
 }
 
 fn path_of(text: &str) -> Result<String> {

@@ -61,12 +61,11 @@ impl LogDriver {
         };
         let Some((_, known)) = DRIVERS.iter().find(|(driver, _)| *driver == name) else {
             let drivers = listed(DRIVERS.iter().map(|(driver, _)| *driver));
-            return Err(Error::invalid(format!("log driver `{name}` is not known"))
-                .hint(format!("log drivers are {drivers}")));
+            return Err(Error::invalid(format!("log driver `{name}` is not known")).in_setting("logging").hint(format!("log drivers are {drivers}")));
         };
         if let Some(option) = self.options.keys().find(|option| !known.contains(&option.as_str())) {
             let text = format!("log driver `{name}` has no option `{option}`");
-            return Err(Error::invalid(text).hint(match known {
+            return Err(Error::invalid(text).in_setting("logging").hint(match known {
                 [] => "this driver has no options".to_owned(),
                 known => format!("its options are {}", listed(known.iter().copied())),
             }));

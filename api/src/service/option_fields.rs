@@ -16,7 +16,7 @@ impl Fields {
     /// Splits `text` into fields, all of which must be among `keys`.
     pub(crate) fn parse(label: &'static str, text: &str, keys: &[&str]) -> Result<Self> {
         let invalid = |what: String| {
-            Error::invalid(format!("label {label}: {what}; the keys are `{}`", keys.join("`, `")))
+            Error::invalid_option(label, format!("{what}; the keys are `{}`", keys.join("`, `")))
         };
         let malformed = || invalid(format!("`{}` is not a mapping", excerpt(text)));
         let mut values = BTreeMap::new();
@@ -48,7 +48,7 @@ impl Fields {
         let Some(value) = self.values.get(key) else { return Ok(None) };
         parse(value.trim()).map(Some).ok_or_else(|| {
             let (label, value) = (self.label, excerpt(value));
-            Error::invalid(format!("label {label}: `{key}` must be {rule}, got `{value}`"))
+            Error::invalid_option(label, format!("`{key}` must be {rule}, got `{value}`"))
         })
     }
 }

@@ -114,7 +114,7 @@ impl RolloutStage {
         let stages = entries.map(|(entry, number)| {
             let stage = rest.with(&entry).map_err(|error| {
                 let message = error.message.replacen(": ", &format!(", stage {number}: "), 1);
-                Error { message, ..error }
+                Error { message, ..error }.in_setting("x-skep")
             })?;
             rest.max_failed_requests = stage.max_failed_requests;
             Ok(stage)
@@ -280,7 +280,7 @@ fn check_growth(stages: &[RolloutStage]) -> Result<()> {
 }
 
 fn invalid(what: &str) -> Error {
-    Error::invalid(format!("label {}: {what}", RolloutStage::LABEL))
+    Error::invalid_option(RolloutStage::LABEL, what)
 }
 
 #[cfg(test)]

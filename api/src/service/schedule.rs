@@ -108,7 +108,7 @@ impl Schedule {
         let fields = Fields::parse(Self::LABEL, text, &["cron", "timezone", "overlap", "missed"])?;
         let string = |key| fields.get(key, "a string", |text| Some(text.to_owned()));
         let cron = string("cron")?
-            .ok_or_else(|| Error::invalid(format!("label {}: `cron` is required", Self::LABEL)))?;
+            .ok_or_else(|| Error::invalid_option(Self::LABEL, "`cron` is required"))?;
         let overlap = fields.get("overlap", "`skip`, `queue` or `replace`", |text| match text {
             "skip" => Some(Overlap::Skip),
             "queue" => Some(Overlap::Queue),
@@ -132,12 +132,8 @@ impl Schedule {
             || !cron.is_ascii()
             || cron.len() > CRON_BYTES_MAX
         {
-            return Err(Error::invalid(format!(
-                "label {}: `{}` must be a cron expression such as `0 3 * * *` or `@daily`, of at \
-                 most {CRON_BYTES_MAX} characters",
-                Self::LABEL,
-                excerpt(cron)
-            )));
+            return Err(Error::invalid_option(Self::LABEL, format!("`{}` must be a cron expression such as `0 3 * * *` or `@daily`, of at \
+                 most {CRON_BYTES_MAX} characters", excerpt(cron))));
         }
         let (cron, timezone) = (fields.join(" "), timezone.to_owned());
         Ok(Self { cron, timezone, overlap: Overlap::Skip, catches_up: true })

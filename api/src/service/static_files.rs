@@ -26,8 +26,8 @@ impl StaticFiles {
         let mut all = entries.map(Self::parse).collect::<Result<Vec<_>>>()?;
         if all.len() > ENTRIES_MAX {
             let (label, count) = (Self::LABEL, all.len());
-            let message = format!("label {label}: at most {ENTRIES_MAX} entries, got {count}");
-            return Err(Error::invalid(message).hint("serve a directory that contains several"));
+            let rule = format!("at most {ENTRIES_MAX} entries, got {count}");
+            return Err(Error::invalid_option(label, rule).hint("serve a directory that contains several"));
         }
         all.order_by_key(|it| std::cmp::Reverse(it.prefix.len()));
         Ok(all)
@@ -43,12 +43,8 @@ impl StaticFiles {
         let (prefix, directory) = entry.split_once('=').unwrap_or_default();
         let [short, directory] = [prefix, directory].map(|it| it.trim_end_matches('/'));
         if prefix.is_empty() || directory.is_empty() || !is_plain(short) || !is_plain(directory) {
-            return Err(Error::invalid(format!(
-                "label {}: `{}` must be a path prefix and an absolute directory other than `/`, \
-                 such as `/static=/app/static`",
-                Self::LABEL,
-                excerpt(entry)
-            )));
+            return Err(Error::invalid_option(Self::LABEL, format!("`{}` must be a path prefix and an absolute directory other than `/`, \
+                 such as `/static=/app/static`", excerpt(entry))));
         }
         Ok(Self { prefix: short.to_owned(), directory: directory.to_owned() })
     }

@@ -67,7 +67,7 @@ impl Upstream {
         let entries: BTreeMap<String, BTreeMap<String, Value>> = serde_json::from_str(text)
             .map_err(|_| {
                 let example = r#"{"api": {"url": "https://api.example.com", "secret": "api_key"}}"#;
-                Error::invalid(format!("label {}: must be a mapping like `{example}`", Self::LABEL))
+                Error::invalid_option(Self::LABEL, format!("must be a mapping like `{example}`"))
             })?;
         let mut all = Vec::new();
         for (name, fields) in entries {

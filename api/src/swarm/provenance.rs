@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Digest, Error, Record, Result};
+use crate::{Digest, Error, Result};
 
-/// The client's description of a deploy, which is sent beside its request.
+/// The client's description of a deploy.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Provenance {
@@ -51,9 +51,8 @@ pub struct Save {
     pub base_bytes: u64,
 }
 
-/// Sent beside a list of revisions: those that a rollback skips, by position from 1.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(default)]
+/// The revisions that a rollback skips, by position from 1.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RevisionSetbacks {
     /// They did not work.
     pub failed: Vec<u32>,
@@ -61,16 +60,8 @@ pub struct RevisionSetbacks {
     pub rolled_back: Vec<u32>,
 }
 
-impl Record for RevisionSetbacks {
-    const KIND: &'static str = "revision-setbacks";
-}
-
-impl Record for Provenance {
-    const KIND: &'static str = "provenance";
-}
-
 impl Provenance {
-    /// The characters of each field. Both then fit into the records of a call.
+    /// The characters of each field, which every revision stores.
     pub const CHARS_MAX: usize = 200;
 
     /// Checks the fields.

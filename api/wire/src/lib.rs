@@ -48,7 +48,7 @@ pub use records::{add_record, attach_records, records_of};
 pub use released::{is_unknown_call, is_unknown_or_denied};
 pub use request_limits::RequestSchema;
 pub use secrecy::{SecretOpener, SecretSealer};
-pub use status::{code_of, coded_status, from_status, to_status};
+pub use status::{code_of, from_status, to_status};
 pub use user_channel::{Authorization, UserChannel, user_channel};
 pub use warnings::{warnings_of, with_warnings};
 

@@ -1,14 +1,18 @@
-//! Errors as gRPC statuses: kind, code, message and hint cross the wire unchanged.
+//! Errors as gRPC statuses. Every field of an error crosses the wire unchanged.
+//!
+//! The code and the hint are headers, which nodes of every protocol read during an upgrade.
 
-use skep_api::{CodedError, Error, ErrorCode, ErrorKind};
+use prost::Message;
+use skep_api::{Error, ErrorCode, ErrorDetail, ErrorKind, Subject};
 use tonic::metadata::{BinaryMetadataValue, MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
-use crate::records::{RECORDS_BYTES_MAX, attach_records};
+use crate::pb;
+use crate::pb::error_details::{Detail, InvalidOption, Object, Subject as WireSubject};
 
 /// Carries an error's hint; `-bin`, so that any text may be in it.
 const HINT: &str = "skep-hint-bin";
-/// Carries the name of an error's code, or `other`. Skep 0.3.0 and earlier do not send it.
+/// Carries the name of an error's code.
 const CODE: &str = "skep-code";
 
 /// The longest error message. It travels in headers, which hyper limits to 16 KiB, and
@@ -16,46 +20,97 @@ const CODE: &str = "skep-code";
 const MESSAGE_TEXT_BYTES_MAX: usize = 4096;
 /// The longest hint; see above.
 const HINT_BYTES_MAX: usize = 2048;
+/// The encoded details take their room from the message. Longer ones are left out.
+const DETAILS_BYTES_MAX: usize = 2048;
 const _: () = assert!(3 * MESSAGE_TEXT_BYTES_MAX + HINT_BYTES_MAX / 3 * 4 + 1024 < 16 * 1024);
 
 /// The status that carries an error. A text beyond the limits is cut.
 pub fn to_status(error: &Error) -> Status {
-    coded_status(&error.clone().into())
-}
-
-/// Like [`to_status`], with the code and the records that the error got where it arose.
-pub fn coded_status(coded: &CodedError) -> Status {
-    let (error, mut metadata) = (&coded.error, MetadataMap::new());
-    metadata.insert(CODE, MetadataValue::from_static(coded.code.map_or("other", ErrorCode::name)));
-    if let Err(too_large) = attach_records(&mut metadata, &coded.records) {
-        return to_status(&too_large);
+    let mut metadata = MetadataMap::new();
+    if let Some(code) = error.code {
+        metadata.insert(CODE, MetadataValue::from_static(code.name()));
     }
     if let Some(hint) = &error.hint {
         let hint = cut(hint, HINT_BYTES_MAX);
         metadata.insert_bin(HINT, BinaryMetadataValue::from_bytes(hint.as_bytes()));
     }
-    // The records take their room from the message.
-    let taken = if coded.records.is_empty() { 0 } else { RECORDS_BYTES_MAX };
-    let message = cut(&error.message, MESSAGE_TEXT_BYTES_MAX - taken);
-    Status::with_metadata(code(error.kind), message, metadata)
+    let detail = error.detail.clone().map(|detail| (*detail).into());
+    let subject = error.subject.clone().map(|subject| (*subject).into());
+    let mut details = pb::ErrorDetails { detail, subject }.encode_to_vec();
+    if details.len() > DETAILS_BYTES_MAX {
+        details.clear();
+    }
+    let message = cut(&error.message, MESSAGE_TEXT_BYTES_MAX - details.len());
+    Status::with_details_and_metadata(code(error.kind), message, details.into(), metadata)
 }
 
 /// The error that a status carries, also if it comes from tonic itself.
 pub fn from_status(status: &Status) -> Error {
     let hint = status.metadata().get_bin(HINT).and_then(|value| value.to_bytes().ok());
+    // The error is worth showing without them.
+    let details = pb::ErrorDetails::decode(status.details()).unwrap_or_default();
     Error {
         kind: kind(status.code()),
         message: status.message().to_owned(),
         hint: hint.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()),
+        code: code_of(status),
+        detail: details.detail.map(|detail| Box::new(detail.into())),
+        subject: details.subject.and_then(subject).map(Box::new),
     }
 }
 
-/// The code that a status carries, if this version knows it. The text counts only if none was sent.
+/// The code that a status carries, if this version knows it.
 pub fn code_of(status: &Status) -> Option<ErrorCode> {
-    match status.metadata().get(CODE) {
-        Some(name) => ErrorCode::ALL.iter().copied().find(|code| name == code.name()),
-        None => from_status(status).code(),
+    let name = status.metadata().get(CODE)?;
+    ErrorCode::ALL.iter().copied().find(|code| name == code.name())
+}
+
+impl From<ErrorDetail> for Detail {
+    fn from(detail: ErrorDetail) -> Self {
+        match detail {
+            ErrorDetail::RaiseQuota(name) => Self::RaiseQuota(name),
+            ErrorDetail::ChangePolicy(name) => Self::ChangePolicy(name),
+            ErrorDetail::RetryAfter(seconds) => Self::RetryAfterSecs(seconds),
+            ErrorDetail::InvalidOption { name, rule } => {
+                Self::InvalidOption(InvalidOption { name, rule })
+            }
+            ErrorDetail::Setting(path) => Self::Setting(path),
+            ErrorDetail::WantedShell(image) => Self::WantedShell(image),
+        }
     }
+}
+
+impl From<Detail> for ErrorDetail {
+    fn from(detail: Detail) -> Self {
+        match detail {
+            Detail::RaiseQuota(name) => Self::RaiseQuota(name),
+            Detail::ChangePolicy(name) => Self::ChangePolicy(name),
+            Detail::RetryAfterSecs(seconds) => Self::RetryAfter(seconds),
+            Detail::InvalidOption(InvalidOption { name, rule }) => {
+                Self::InvalidOption { name, rule }
+            }
+            Detail::Setting(path) => Self::Setting(path),
+            Detail::WantedShell(image) => Self::WantedShell(image),
+        }
+    }
+}
+
+impl From<Subject> for WireSubject {
+    fn from(subject: Subject) -> Self {
+        match subject {
+            Subject::Network(name) => Self::Network(name),
+            Subject::Port(number) => Self::Port(number.into()),
+            Subject::Object { kind, name } => Self::Object(Object { kind, name }),
+        }
+    }
+}
+
+fn subject(subject: WireSubject) -> Option<Subject> {
+    Some(match subject {
+        WireSubject::Network(name) => Subject::Network(name),
+        WireSubject::Port(number) => Subject::Port(number.try_into().ok()?),
+        WireSubject::Object(Object { kind, name }) => Subject::Object { kind, name },
+    })
 }
 
 const fn code(kind: ErrorKind) -> Code {

@@ -150,7 +150,7 @@ fn parse_port(text: &str) -> Option<u16> {
 }
 
 fn refused(rule: &str) -> Error {
-    Error::invalid(format!("label {}: {rule}", ExternalServer::LABEL)).hint(
+    Error::invalid_option(ExternalServer::LABEL, rule).hint(
         "write the server's address, such as `db.example.com:5432`, or \
          `5432=db.example.com:6432` to choose the service's port",
     )

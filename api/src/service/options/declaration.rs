@@ -161,6 +161,6 @@ impl Kind {
 
 /// The error for a value of the option `name` that breaks `rule`.
 pub(super) fn refused(name: &str, value: &str, rule: &str) -> Error {
-    let prefix = ServiceOptions::PREFIX;
-    Error::invalid(format!("label {prefix}{name}: `{}` must be {rule}", excerpt(value)))
+    let label = format!("{}{name}", ServiceOptions::PREFIX);
+    Error::invalid_option(&label, format!("`{}` must be {rule}", excerpt(value)))
 }

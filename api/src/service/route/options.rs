@@ -131,9 +131,9 @@ impl From<ClientNetworks> for String {
 /// Its errors never quote the value: other proxies take password hashes here.
 pub(super) fn basic_auth(value: &Value) -> Result<BasicAuth> {
     let invalid = || {
-        Error::invalid(
-            "label skep.routes: basic_auth must be the name of a secret, or \
-             `{secret: NAME, realm: TEXT}`",
+        Error::invalid_option(
+            RouteSpec::LABEL,
+            "basic_auth must be the name of a secret, or `{secret: NAME, realm: TEXT}`",
         )
         .hint("store the users in a secret: `htpasswd -nB USER | skep secret create NAME -`")
     };

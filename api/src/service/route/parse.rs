@@ -248,5 +248,5 @@ fn tls(value: &Value) -> Option<RouteTls> {
 
 pub(super) fn refused(subject: &str, value: &str, rule: &str) -> Error {
     let label = RouteSpec::LABEL;
-    Error::invalid(format!("label {label}: {subject} `{}` must be {rule}", excerpt(value)))
+    Error::invalid_option(label, format!("{subject} `{}` must be {rule}", excerpt(value)))
 }

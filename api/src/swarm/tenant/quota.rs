@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Bytes, Error, ErrorKind, NanoCpus, Result, excerpt, format_duration, parse_duration};
+use crate::{Bytes, Error, ErrorKind, NanoCpus, Result, excerpt, format_duration, parse_duration, ErrorDetail};
 
 const UNLIMITED: &str = "unlimited";
 
@@ -134,7 +134,7 @@ impl Quota {
         );
         Error::new(ErrorKind::FailedPrecondition, message).hint(format!(
             "use less, or ask an administrator to raise it with `skep tenant update --{name}`"
-        ))
+        )).with_detail(ErrorDetail::RaiseQuota(name.to_owned()))
     }
 }
 

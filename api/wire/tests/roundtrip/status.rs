@@ -1,14 +1,13 @@
 //! Errors as gRPC statuses.
 
-use skep_api::{CodedError, Error, ErrorCode, ErrorKind, Records, RetryAfter};
-use skep_wire::{code_of, coded_status, from_status, is_unknown_call, records_of, to_status};
+use skep_api::{Error, ErrorCode, ErrorDetail, ErrorKind, Subject};
+use skep_wire::{code_of, from_status, to_status};
 use tonic::metadata::MetadataValue;
-use tonic::{Code, Status};
+use tonic::Status;
 
 const CODE: &str = "skep-code";
 const MESSAGE_TEXT_BYTES_MAX: usize = 4096;
 const HINT_BYTES_MAX: usize = 2048;
-const RECORDS_BYTES_MAX: usize = 2048;
 
 const KINDS: [ErrorKind; 9] = [
     ErrorKind::InvalidArgument,
@@ -32,7 +31,7 @@ fn sent(status: &Status) -> Status {
 fn errors_cross_the_wire_unchanged() {
     for kind in KINDS {
         for hint in [None, Some(String::new()), Some("try `skep…`\nor not".to_owned())] {
-            let error = Error { kind, message: "config `ä b` not\nfound, 100 %".to_owned(), hint };
+            let error = Error { hint, ..Error::new(kind, "config `ä b` not\nfound, 100 %") };
             assert_eq!(from_status(&to_status(&error)), error);
             assert_eq!(from_status(&sent(&to_status(&error))), error);
         }
@@ -40,34 +39,41 @@ fn errors_cross_the_wire_unchanged() {
 }
 
 #[test]
-fn the_sent_code_decides_and_the_text_is_the_fallback() {
+fn only_the_sent_code_counts() {
     for &code in ErrorCode::ALL {
-        let reworded = CodedError::new(code, Error::invalid("new"));
-        assert_eq!(code_of(&sent(&coded_status(&reworded))), Some(code));
-        let error = code.error(&[]);
+        let error = Error::invalid("any text").with_code(code);
         let mut status = sent(&to_status(&error));
-        assert_eq!(code_of(&status), error.code());
-        assert_eq!(code_of(&Status::new(status.code(), status.message())), error.code());
+        assert_eq!(from_status(&status), error);
         status.metadata_mut().insert(CODE, MetadataValue::from_static("of-a-later-release"));
         assert_eq!(code_of(&status), None);
     }
-    let status = to_status(&Error::invalid("no such table: unknown method"));
-    assert_eq!(status.metadata().get(CODE).unwrap(), "other");
-    assert!(!is_unknown_call(&status));
+    assert_eq!(code_of(&Status::not_found("node not found")), None);
 }
 
 #[test]
-fn records_cross_the_wire_within_their_limit() {
-    let error = Error::invalid("busy");
-    let mut coded = CodedError::new(ErrorCode::RateLimited, error.clone());
-    coded = coded.with(&RetryAfter::new(9));
-    let status = sent(&coded_status(&coded));
-    assert_eq!(from_status(&status), error);
-    assert_eq!(records_of(status.metadata()).unwrap().get(), Ok(Some(RetryAfter::new(9))));
-    assert_eq!(records_of(to_status(&error).metadata()), Ok(Records::default()));
-    let large = format!(r#"{{"a": "{}"}}"#, "x".repeat(RECORDS_BYTES_MAX));
-    coded.records = Records::decode(large.as_bytes()).unwrap();
-    assert_eq!(coded_status(&coded).code(), Code::Internal);
+fn the_codes_that_an_upgrade_needs_keep_their_names() {
+    use ErrorCode::*;
+    let names = [NodeNotFound, NodeRemoved, MemberRemoved, Locked].map(ErrorCode::name);
+    assert_eq!(names, ["node-not-found", "node-removed", "member-removed", "locked"]);
+}
+
+#[test]
+fn details_and_subjects_cross_the_wire_within_their_limit() {
+    let refused = || Error::invalid("no");
+    let service = |name: String| Subject::Object { kind: "service".into(), name };
+    for error in [
+        refused().with_detail(ErrorDetail::RaiseQuota("tasks".into())),
+        refused().with_detail(ErrorDetail::ChangePolicy("ports".into())),
+        refused().with_detail(ErrorDetail::RetryAfter(0)),
+        refused().with_detail(ErrorDetail::WantedShell("skep-shell:1".into())),
+        refused().in_setting("networks").about(Subject::Network("back".into())),
+        refused().about(Subject::Port(2377)),
+        Error::invalid_option("skep.idle", "must be a duration").about(service("web".into())),
+    ] {
+        assert_eq!(from_status(&sent(&to_status(&error))), error);
+    }
+    let large = refused().about(service("x".repeat(5000)));
+    assert_eq!(from_status(&sent(&to_status(&large))), refused());
 }
 
 #[test]
