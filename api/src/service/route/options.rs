@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::parse::refused;
 use crate::swarm::trusted_proxies::parse_network;
-use crate::{Error, Result, ServiceOption, parse_duration};
+use crate::{Error, Result, RouteSpec, ServiceOption, parse_duration};
 
 /// Nodes scan the list for each request. Large CDNs publish a few hundred ranges.
 const NETWORKS_MAX: usize = 512;
