@@ -268,7 +268,7 @@ pub fn proof_of(credential: &[u8]) -> Digest {
 pub(crate) fn authorize(view: &View, now: Time, caller: Caller, path: &str) -> Result<()> {
     let rule = RULES.iter().find(|rule| path.starts_with(rule.path));
     let Some(rule) = rule else {
-        return Err(ErrorCode::UnknownMethod.error(&[path]));
+        return Err(denied(format!("unknown method {path}")).with_code(ErrorCode::UnknownMethod));
     };
     match caller {
         Caller::Local | Caller::User(_) => {
@@ -420,7 +420,7 @@ fn authorize_node(view: &View, rule: &Rule, peer: Peer, path: &str) -> Result<()
         return Err(denied(format!("remote certificate not part of organization: {}", cluster.id)));
     }
     if view.authority().is_some_and(|authority| authority.removed.contains_key(&peer.node)) {
-        return Err(ErrorCode::NodeRemoved.error(&[&peer.node.to_string()]));
+        return Err(node_removed(&peer.node.to_string()));
     }
     match peer.role {
         NodeRole::Manager if rule.manager => Ok(()),
@@ -449,7 +449,11 @@ pub(crate) fn is_managers(path: &str) -> bool {
     rule.is_some_and(|rule| rule.manager && !rule.worker)
 }
 
-pub(crate) fn denied(why: String) -> Error {
+pub(crate) pub(crate) fn node_removed(node: &str) -> Error {
+    denied(format!("node {node} was removed from swarm")).with_code(ErrorCode::NodeRemoved)
+}
+
+fn denied(why: String) -> Error {
     Error::new(ErrorKind::PermissionDenied, format!("Permission denied: {why}"))
 }
 

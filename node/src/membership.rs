@@ -192,5 +192,5 @@ impl FullNode {
 
 /// Whether an error means locked keys.
 fn is_locked(error: &Error) -> bool {
-    error.code() == Some(skep_api::ErrorCode::Locked)
+    error.code == Some(skep_api::ErrorCode::Locked)
 }

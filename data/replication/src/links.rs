@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use skep_api::{Error, ErrorKind, Result};
+use skep_api::{Error, ErrorKind, Result, ErrorCode};
 
 use crate::wire::{self, Call, Request, Response};
 use crate::{Stream, Transport};
@@ -94,6 +94,10 @@ async fn exchange(
 /// The response, unless it is a refusal.
 pub(crate) fn accepted(mut response: Response) -> Result<Response> {
     match response.error.take() {
+        // This protocol has no field for a code.
+        Some(message) if message == skep_raft::Failure::Removed.to_string() => {
+            Err(unavailable(message).with_code(ErrorCode::MemberRemoved))
+        }
         Some(message) => Err(unavailable(message)),
         None => Ok(response),
     }

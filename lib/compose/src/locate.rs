@@ -1,7 +1,7 @@
 //! Finds the line of an error that arises after the files were loaded.
 
 use serde_json::Value;
-use skep_api::{Detail, Error, ServiceOption, ServiceOptions, Subject, excerpt};
+use skep_api::{Error, ServiceOption, ServiceOptions, Subject, excerpt, ErrorDetail};
 
 use crate::schema::nearest;
 use crate::{ComposeError, Conversion, Project, ReadFile, SourceFile, StackSpec, convert, parse};
@@ -27,7 +27,7 @@ pub fn locate_refusal(
     project: &Project,
     files: &[SourceFile<'_>],
 ) -> Error {
-    let Some(path) = refusal_path(&refusal.message, stack, project) else { return refusal };
+    let Some(path) = refusal_path(&refusal, stack, project) else { return refusal };
     locate_at(refusal, &path, files)
 }
 
@@ -64,20 +64,25 @@ fn locate(error: ComposeError, files: &[SourceFile<'_>]) -> ComposeError {
 }
 
 /// The path of the object that a refusal names, and of the key in it.
-pub fn refusal_path(message: &str, stack: &str, project: &Project) -> Option<Vec<String>> {
+pub fn refusal_path(refusal: &Error, stack: &str, project: &Project) -> Option<Vec<String>> {
     let path = |parts: &[&str]| parts.iter().map(|part| (*part).to_owned()).collect::<Vec<_>>();
-    match Subject::of(message)? {
+    match refusal.subject.as_deref()? {
         Subject::Network(name) => {
-            let (key, _) = project.networks.iter().find(|(_, network)| network.name == name)?;
+            let (key, _) = project.networks.iter().find(|(_, network)| network.name == *name)?;
             Some(path(&["networks", key]))
         }
         Subject::Port(number) => {
-            let publishes = |port: &crate::Port| port.published.to_string() == number;
+            let publishes = |port: &crate::Port| port.published == u32::from(*number);
             let (key, _) =
                 project.services.iter().find(|(_, it)| it.ports.iter().any(publishes))?;
             Some(path(&["services", key, "ports"]))
         }
-        Subject::Object(kind, name, keys) => {
+        Subject::Object { kind, name } => {
+            let keys = match refusal.detail.as_deref() {
+                Some(ErrorDetail::InvalidOption { name, .. }) => vec!["x-skep", name],
+                Some(ErrorDetail::Setting(path)) => path.split('.').collect(),
+                _ => Vec::new(),
+            };
             let key =
                 name.strip_prefix(stack).and_then(|key| key.strip_prefix('_')).unwrap_or(name);
             Some([path(&[&format!("{kind}s"), key]), path(keys.as_slice())].concat())
@@ -110,9 +115,9 @@ fn check_option(key: &str, value: &Value) -> Result<(), Error> {
         return Err(Error::invalid(format!("x-skep: unknown option `{}`", excerpt(key))).hint(hint));
     };
     option.check(&ServiceOption::label_value(value)).map_err(|error| {
-        let rule = match Detail::of(&error.message) {
-            Some(Detail::InvalidOption(name, rule)) if name == key => rule,
-            _ => error.message.as_str(),
+        let rule = match error.detail.as_deref() {
+            Some(ErrorDetail::InvalidOption { name, rule }) if name == key => rule,
+            _ => &error.message,
         };
         let example = || format!("for example: `{key}: {}`", option.example);
         Error::invalid(format!("x-skep.{key}: {rule}")).hint(error.hint.unwrap_or_else(example))

@@ -89,7 +89,7 @@ impl Blobs {
 
     pub(crate) fn damaged(&self, digest: &Digest) -> ImageError {
         let reason = "its content does not match its digest".to_owned();
-        ImageError::Damaged { path: self.path(digest), reason }
+        ImageError::Damaged { path: self.path(digest), reason, is_blob: true }
     }
 
     /// Writes all of `source`, which is the `what` of the image `name`, up to `max` bytes.

@@ -1,8 +1,8 @@
 //! Image errors and their hints.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use skep_api::{Bytes, CodedError, Detail, Digest, Error, ErrorCode, ErrorKind};
+use skep_api::{Bytes, Error, ErrorCode, ErrorKind, ErrorDetail};
 
 const REMOVE_IMAGES: &str = "remove images with `skep image rm` (for a worker-only node, run it on a \
                              manager with `-H ssh://NODE`)";
@@ -41,6 +41,21 @@ pub enum ImageError {
         registry: String,
         /// What happened.
         reason: String,
+        /// Whether the request went through a proxy.
+        is_proxied: bool,
+    },
+    /// The tenant's policy does not allow the repository.
+    #[error(
+        "registry `{registry}` denies access to `{repository}`: the tenant's policy does not allow \
+         it (allowed: {allowed})"
+    )]
+    NotAllowed {
+        /// `host:port`.
+        registry: String,
+        /// The repository.
+        repository: String,
+        /// The policy's list.
+        allowed: String,
     },
     /// Credentials are missing or were rejected.
     #[error("registry `{registry}` denies access to `{repository}`: {reason}")]
@@ -136,6 +151,8 @@ pub enum ImageError {
         path: PathBuf,
         /// What is wrong.
         reason: String,
+        /// Whether it is one blob, here or on the managers, and not the index.
+        is_blob: bool,
     },
     /// A setting of the store cannot be used.
     #[error("{0}")]
@@ -229,8 +246,7 @@ impl NotRunnable {
     }
 }
 
-/// Why a registry is unreachable. [`ImageError`] is released and cannot gain a field for this, so it
-/// is read from the whole phrases of rustls, which no host name can contain.
+/// Why a registry is unreachable. rustls gives only a text, whose whole phrases no host name can contain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
     ClientCertificate,
@@ -241,7 +257,7 @@ enum Fault {
 }
 
 impl Fault {
-    fn of(reason: &str) -> Self {
+    fn of(reason: &str, is_proxied: bool) -> Self {
         let after = |phrase: &str| reason.split_once(phrase).map(|(_, rest)| rest);
         let alert = after("received fatal alert: ").and_then(|rest| rest.split(' ').next());
         match after("invalid peer certificate: ") {
@@ -254,7 +270,7 @@ impl Fault {
             {
                 Self::ClientCertificate
             }
-            None if Detail::of(reason) == Some(Detail::Proxy) => Self::Proxy,
+            None if is_proxied => Self::Proxy,
             None => Self::Connection,
         }
     }
@@ -287,7 +303,7 @@ impl ImageError {
     /// Whether the registry spoke TLS, and one side refused the other's certificate.
     pub(crate) fn is_about_certificate(&self) -> bool {
         let Self::Unreachable { reason, .. } = self else { return false };
-        !matches!(Fault::of(reason), Fault::Proxy | Fault::Connection)
+        Fault::of(reason, false) != Fault::Connection
     }
 
     pub(crate) fn io(
@@ -309,7 +325,7 @@ impl ImageError {
             | Self::Archive(_)
             | Self::Setting(_) => ErrorKind::InvalidArgument,
             Self::NoSuchImage { .. } => ErrorKind::NotFound,
-            Self::Unauthorised { .. } => ErrorKind::PermissionDenied,
+            Self::Unauthorised { .. } | Self::NotAllowed { .. } => ErrorKind::PermissionDenied,
             // The registry is at fault, not the request: another try may succeed.
             Self::Unreachable { .. }
             | Self::Registry { .. }
@@ -333,7 +349,10 @@ impl ImageError {
                 format!("registry `{registry}` has no such repository or tag")
             }
             Self::NotRunnable { reason, .. } => reason.hint().to_owned(),
-            Self::Unreachable { registry, reason } => Fault::of(reason).hint(registry),
+            Self::Unreachable { registry, reason, is_proxied } => Fault::of(reason, *is_proxied).hint(registry),
+            Self::NotAllowed { .. } => {
+                "an administrator can allow it with `skep tenant update --registries` on a manager".to_owned()
+            }
             Self::Unauthorised { hint, .. } => hint.clone(),
             Self::DigestMismatch { .. } | Self::Truncated { .. } => {
                 "try again; if the error persists, push the image again".to_owned()
@@ -346,8 +365,7 @@ impl ImageError {
             ),
             Self::SeveralNames { .. } => "remove the names one by one, or use `--force`".to_owned(),
             Self::StoreFull(_) => REMOVE_IMAGES.to_owned(),
-            Self::Damaged { path, reason }
-                if Detail::of(reason) == Some(Detail::WrongDigest) || is_remote_blob(path) =>
+            Self::Damaged { is_blob: true, .. } =>
             {
                 "load or pull the image again".to_owned()
             }
@@ -369,22 +387,13 @@ impl From<ImageError> for Error {
             ImageError::Io { source, .. } => format!("{error}: {source}"),
             other => other.to_string(),
         };
-        Self { kind: error.kind(), message, hint: error.hint() }
-    }
-}
-
-impl From<ImageError> for CodedError {
-    fn from(error: ImageError) -> Self {
+        let plain = Self { hint: error.hint(), ..Self::new(error.kind(), message) };
         match error {
-            ImageError::SeveralNames { .. } => Self::new(ErrorCode::SeveralNames, error.into()),
-            _ => Error::from(error).into(),
+            ImageError::SeveralNames { .. } => plain.with_code(ErrorCode::SeveralNames),
+            ImageError::NotAllowed { .. } => plain.with_detail(ErrorDetail::ChangePolicy("registries".to_owned())),
+            _ => plain,
         }
     }
-}
-
-/// A blob that is damaged on the managers has its digest in place of a path.
-fn is_remote_blob(path: &Path) -> bool {
-    path.to_str().is_some_and(|path| path.parse::<Digest>().is_ok())
 }
 
 #[cfg(test)]
@@ -393,17 +402,16 @@ mod tests {
 
     #[test]
     fn only_a_damaged_index_calls_for_moving_the_directory() {
-        let (remote, reason) = (Digest([7; 32]).to_string(), "no intact copy".to_owned());
-        for (path, moves) in [(remote.as_str(), false), ("images/index.json", true)] {
-            let error = ImageError::Damaged { path: path.into(), reason: reason.clone() };
-            assert_eq!(error.hint().unwrap().contains("move the directory"), moves, "{path}");
+        for is_blob in [true, false] {
+            let error = ImageError::Damaged { path: "a".into(), reason: String::new(), is_blob };
+            assert_eq!(error.hint().unwrap().contains("move the directory"), !is_blob);
         }
     }
 
     #[test]
     fn an_image_with_several_names_has_a_code() {
         let error = ImageError::SeveralNames { digest: "0a".to_owned(), names: "a, b".to_owned() };
-        assert_eq!(CodedError::from(error).code, Some(ErrorCode::SeveralNames));
+        assert_eq!(Error::from(error).code, Some(ErrorCode::SeveralNames));
     }
 
     #[test]
@@ -429,7 +437,7 @@ mod tests {
             ("invalid peer certificate: certificate expired: 1", Fault::WrongCertificate),
             ("received fatal alert: CertificateRequired", Fault::ClientCertificate),
         ] {
-            assert_eq!(Fault::of(reason), fault, "{reason}");
+            assert_eq!(Fault::of(reason, fault == Fault::Proxy), fault, "{reason}");
         }
     }
 }

@@ -72,7 +72,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::RolledBack => f.write_str("its data is older than the other members remember"),
-            // Peers of every release recognise this exact text.
+            // In the stores' Raft group, this exact text is the refusal's wire form.
             Self::Removed => f.write_str("raft: member was removed from the cluster"),
             Self::Stopped(reason) => write!(f, "raft stopped: {reason}"),
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{Error, ErrorCode, Result, essential_task};
+use skep_api::{Error, ErrorCode, Result, essential_task, ErrorKind};
 use skep_wire::pb;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -35,7 +35,8 @@ pub(crate) enum PingOutcome {
 
 /// The error that a removed member receives.
 pub(crate) fn removed() -> Error {
-    ErrorCode::MemberRemoved.error(&[])
+    Error::new(ErrorKind::PermissionDenied, Failure::Removed.to_string())
+.with_code(ErrorCode::MemberRemoved)
 }
 
 impl<C: RaftTypes> Shell<C> {
@@ -62,7 +63,7 @@ impl<C: RaftTypes> Shell<C> {
         let outcome = timeout(self.peers.request_timeout(), &mut call).await;
         match outcome {
             Ok(Ok(reply)) => return self.record_reply(id, sent_at, reply),
-            Ok(Err(error)) if error.code() == Some(ErrorCode::MemberRemoved) => {
+            Ok(Err(error)) if error.code == Some(ErrorCode::MemberRemoved) => {
                 self.peers.record_removal(id);
             }
             Ok(Err(error)) => tracing::debug!(id, addr, %error, "no response"),

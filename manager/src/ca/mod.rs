@@ -15,10 +15,7 @@ mod token;
 use std::sync::Arc;
 
 use pem::{EncodeConfig, LineEnding, Pem};
-use skep_api::{
-    Authority, Caller, ClusterSpec, Error, ErrorCode, ErrorKind, Id, IdGen, Meta, Node, Peer,
-    Result, SecretBytes, Time,
-};
+use skep_api::{Authority, Caller, ClusterSpec, Error, ErrorKind, Id, IdGen, Meta, Node, Peer, Result, SecretBytes, Time};
 use skep_manager_core::View;
 use skep_wire::pb;
 use tokio::sync::Mutex;
@@ -35,7 +32,7 @@ use crate::response::{RpcResult, answer};
 
 /// Swarm's error for an autolocked manager that has not been given its unlock key.
 pub fn locked() -> Error {
-    ErrorCode::Locked.error(&[]).hint(
+    Error::locked().hint(
         "`skep swarm unlock` asks for the key, which `skep swarm unlock-key` shows on a manager that \
          is not locked",
     )
@@ -166,8 +163,7 @@ fn may_renew(view: &View, peer: Peer) -> Result<Id<Node>> {
 }
 
 fn removed() -> Error {
-    ErrorCode::NodeRemoved
-        .error(&["ID"])
+    crate::access::node_removed("ID")
         .hint("leave the swarm on that node (`skep swarm leave --force`), then join again")
 }
 

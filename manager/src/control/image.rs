@@ -208,8 +208,8 @@ impl Found {
         if let Some(it) = skep_api::BlobBucket::declared(&spec.labels) {
             skep_backup::Location::parse(&it.bucket, &it.endpoint, &it.region).map_err(
                 |error| Error {
-                    message: format!("label {}: {error}", skep_api::BlobBucket::LABEL),
-                    ..error
+                    hint: error.hint,
+                    ..Error::invalid_option(skep_api::BlobBucket::LABEL, error.message)
                 },
             )?;
         }

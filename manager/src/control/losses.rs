@@ -68,7 +68,7 @@ impl Inner {
             }
             Ok(response)
         });
-        marked.map_err(|error| self.status_of(error))
+        marked.map_err(|error| to_status(&error))
     }
 }
 

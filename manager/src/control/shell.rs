@@ -9,25 +9,19 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use skep_api::shell::{FILE, IMAGE, WantedShell, missing};
-use skep_api::{CodedError, Error, Id, Result, Service, ServiceSpec};
+use skep_api::shell::{FILE, IMAGE, missing};
+use skep_api::{Error, Id, Result, Service, ServiceSpec, ErrorDetail};
 use skep_manager_core::{
     Change, admit_put_image, has_entry_script, health_script_warning, rotation_warnings,
     runs_in_shell,
 };
-use skep_wire::{coded_status, to_status};
 
 use super::Inner;
 use crate::images::hold_by_most;
 
 impl Inner {
-    /// Fails unless the swarm has the shell, or gets it from the installation.
-    pub(super) async fn shell(&self) -> std::result::Result<(), CodedError> {
-        Box::pin(self.install_shell()).await.map_err(|error| self.coded(error))
-    }
-
-    /// The same for the services of a write whose tasks will be new. A health check can use the shell
-    /// of another version, unless the caller has offered to supply this one's.
+    /// Installs the shell for the services of a write whose tasks will be new. A health check can use
+    /// that of another version, unless the caller has offered to supply this one's.
     pub(super) async fn require_shell(&self, changes: &[Change]) -> Result<()> {
         let Some(is_required) = self.shell_need(changes) else { return Ok(()) };
         let is_offered = self.offers_shell && self.stack.is_none();
@@ -79,24 +73,15 @@ impl Inner {
         warnings
     }
 
-    /// The status of a write that has failed.
-    pub(super) fn status_of(&self, error: Error) -> tonic::Status {
-        if error == missing().error { coded_status(&self.coded(error)) } else { to_status(&error) }
-    }
-
-    fn coded(&self, error: Error) -> CodedError {
-        match missing() {
-            missing if missing.error != error => error.into(),
-            missing if self.stack.is_some() => missing,
-            missing => missing.with(&WantedShell::default()),
-        }
-    }
-
-    async fn install_shell(&self) -> Result<()> {
+    /// Fails unless the swarm has the shell, or gets it from the installation.
+    pub(super) async fn install_shell(&self) -> Result<()> {
         if self.group.reader().view().shells().any(|image| image.name == IMAGE) {
             return Ok(());
         }
-        let path = installed_shell().ok_or_else(|| missing().error)?;
+        let path = installed_shell().ok_or_else(|| match self.stack {
+            Some(_) => missing(),
+            None => missing().with_detail(ErrorDetail::WantedShell(IMAGE.to_owned())),
+        })?;
         let file = tokio::fs::File::open(&path).await.map_err(|error| {
             Error::internal(format!("cannot read the installed shell: {error}"))
         })?;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures_util::future;
 use parking_lot::Mutex;
 use prost::Message;
-use skep_api::{Caller, CodedError, Error, ErrorKind, Result, excerpt};
+use skep_api::{Caller, Error, ErrorKind, Result, excerpt};
 use skep_manager_core::{
     AttachTarget, StreamRequest, StreamTarget, View, admit_attach, admit_task_stream, check_exec,
     wake_for_stream,
@@ -23,7 +23,7 @@ use skep_manager_core::{
 use skep_wire::pb::store_job_reply::Reply;
 use skep_wire::pb::task_streams_server::{TaskStreams, TaskStreamsServer};
 use skep_wire::task_stream::INPUT_BYTES_MAX;
-use skep_wire::{coded_status, pb, to_status};
+use skep_wire::{pb, to_status};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -83,7 +83,7 @@ impl TaskStreams for TaskStreamService {
         let start = start.ok_or_else(|| Status::invalid_argument("the request has no target"))?;
         let control = self.0.control.current_for_caller(&caller, "OpenTaskStream").await?;
         let opened = Box::pin(self.open(&control, start)).await;
-        let opened = opened.map_err(|error| coded_status(&error))?;
+        let opened = opened.map_err(|error| to_status(&error))?;
         let (mut user, messages) = Call::new(from);
         tokio::spawn(skep_api::boxed(async move {
             if let Err(error) = serve(&control, &mut user, opened).await {
@@ -106,9 +106,9 @@ impl TaskStreamService {
         &self,
         control: &Control,
         mut start: pb::TaskStreamStart,
-    ) -> std::result::Result<Opened, CodedError> {
+    ) -> Result<Opened> {
         if let Some(attach) = start.attach.take() {
-            return Ok(self.attach(control, start, attach).await?);
+            return self.attach(control, start, attach).await;
         }
         let (mut opened, is_connection) = (Opened::default(), start.forward != 0);
         if is_connection {
@@ -119,7 +119,7 @@ impl TaskStreamService {
         }
         let target = admit(control, &start).await?;
         if start.command.is_some() {
-            control.0.shell().await?;
+            Box::pin(control.0.install_shell()).await?;
         }
         opened.first.task.clone_from(&target.name);
         if start.is_check {

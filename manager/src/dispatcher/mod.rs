@@ -504,7 +504,7 @@ pub(crate) fn peer<T>(request: &Request<T>) -> Result<Peer> {
 
 /// The error for a node that is not in the store: it was removed, or never joined.
 fn removed() -> Error {
-    skep_api::ErrorCode::NodeNotFound.error(&[])
+    Error::not_found("node not found").with_code(skep_api::ErrorCode::NodeNotFound)
 }
 
 /// [`removed`], unless the node's join has just counted as interrupted. Its next call resumes that.

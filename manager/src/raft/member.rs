@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use openraft::AnyError;
-use skep_api::{Error, ErrorKind, Id, Node, Result};
+use skep_api::{Error, ErrorKind, Id, Node, Result, ErrorCode};
 use skep_raft::{DiskFault, Failure, Host, PingReply, Progress, ProgressStore};
 use skep_wire::pb::raft_client::RaftClient;
 use skep_wire::{from_status, pb};
@@ -90,6 +90,7 @@ impl Host for ManagerHost {
         match (&failure, self.space.monitor().fault()) {
             (Failure::RolledBack, _) => rolled_back(),
             (Failure::Removed, _) => Error::new(ErrorKind::FailedPrecondition, failure.to_string())
+.with_code(ErrorCode::MemberRemoved)
                 .hint(
                     "this manager was demoted or removed while it was offline; if it does not \
                      take its new role, run `skep swarm leave --force` here, then `skep swarm join`",

@@ -7,7 +7,7 @@ use futures_util::{Stream, StreamExt, TryStreamExt};
 use skep_api::{Availability, Caller, Error, Records};
 use skep_images::{Auth, Force};
 use skep_wire::pb::node_control_server::{NodeControl, NodeControlServer};
-use skep_wire::{coded_status, pb, to_status};
+use skep_wire::{pb, to_status};
 use tokio_util::io::StreamReader;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -248,8 +248,7 @@ impl NodeControl for Service {
         }
         self.swarm.refuse_used_image(&name, force).await.map_err(status)?;
         let force = if force { Force::Yes } else { Force::No };
-        let removed = self.swarm.images().remove(&name, force).await;
-        let removed = removed.map_err(|error| coded_status(&error.into()))?;
+        let removed = self.swarm.images().remove(&name, force).await.map_err(status)?;
         // Afterwards, since all managers, including this one, drop unlisted images.
         for name in &removed.untagged {
             self.swarm.unlist_image(name, by).await.map_err(status)?;

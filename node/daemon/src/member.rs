@@ -359,7 +359,7 @@ impl MemberContext {
                 let plugin = self.machine.plugin.as_ref().ok_or_else(worker_only::no_manager)?;
                 let trouble = self.trouble.borrow().clone();
                 if let Some(trouble) = trouble {
-                    let is_removed = trouble.code() == Some(ErrorCode::MemberRemoved);
+                    let is_removed = trouble.code == Some(ErrorCode::MemberRemoved);
                     // Otherwise, its data is of no use to the others, and is erased only on request.
                     if !(is_removed && self.worker.awaits_seat()) {
                         return Err(trouble);

@@ -238,7 +238,3 @@ pub fn no_swarm() -> Error {
     )
 }
 
-/// Their error on a locked manager.
-pub(crate) fn locked() -> Error {
-    skep_api::ErrorCode::Locked.error(&[])
-}

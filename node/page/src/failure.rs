@@ -3,16 +3,16 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use skep_api::{CodedError, Detail, Error, ErrorCode, RetryAfter};
+use skep_api::{Error, ErrorCode, ErrorDetail};
 use tonic::Status;
 
 /// An error response.
 #[derive(Debug)]
-pub(crate) struct Failure(CodedError);
+pub(crate) struct Failure(Error);
 
 impl<E: Into<Error>> From<E> for Failure {
     fn from(error: E) -> Self {
-        Self(CodedError::from(error.into()))
+        Self(error.into())
     }
 }
 

@@ -5,7 +5,7 @@ use axum::extract::{Query, State};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use skep_api::{ErrorCode, Result};
-use skep_wire::{code_of, from_status, pb};
+use skep_wire::{from_status, pb};
 use tonic::Status;
 
 use crate::api::Api;
@@ -66,7 +66,7 @@ pub(crate) async fn needs(
 pub(crate) async fn remove(api: &Api, kind: Kind, name: String) -> Result<Vec<String>> {
     call(api, kind, name).await.map_err(|status| {
         let error = from_status(&status);
-        match code_of(&status) {
+        match error.code {
             // Its own hint offers a flag of the command line.
             Some(ErrorCode::StoreInUse) => error.hint("remove the services that use it first"),
             Some(ErrorCode::SeveralNames) => error.hint("remove the names one by one"),

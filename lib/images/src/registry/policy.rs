@@ -23,16 +23,10 @@ impl Policy {
             return Ok(());
         }
         let allowed = if self.0.is_empty() { "none".to_owned() } else { self.0.join(", ") };
-        Err(ImageError::Unauthorised {
+        Err(ImageError::NotAllowed {
             registry: host.to_owned(),
             repository: path.clone(),
-            reason: format!(
-                "the tenant's policy does not allow it (allowed: {})",
-                excerpt(&allowed)
-            ),
-            hint:
-                "an administrator can allow it with `skep tenant update --registries` on a manager"
-                    .to_owned(),
+            allowed: excerpt(&allowed).to_string(),
         })
     }
 

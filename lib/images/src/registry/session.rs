@@ -95,7 +95,7 @@ impl<'a> Session<'a> {
         let root = |scheme: &str| {
             Url::parse(&format!("{scheme}://{host}/v2/")).map_err(|error| ImageError::Unreachable {
                 registry: registry.clone(),
-                reason: error.to_string(),
+                reason: error.to_string(), is_proxied: false,
             })
         };
         let (plain, root) = (root("http")?, root("https")?);
@@ -120,7 +120,7 @@ impl<'a> Session<'a> {
             }
             status if status.is_server_error() => {
                 let reason = format!("it responded with {status}");
-                Err(ImageError::Unreachable { registry: session.registry, reason })
+                Err(ImageError::Unreachable { registry: session.registry, reason, is_proxied: false })
             }
             status => session.authorize(&response).await.map(|_| (session, status)),
         }
@@ -269,7 +269,7 @@ impl<'a> Session<'a> {
 
     pub(super) fn timed_out(&self, limit: Duration) -> ImageError {
         let reason = format!("no response within {} s", limit.as_secs());
-        ImageError::Unreachable { registry: self.registry.clone(), reason }
+        ImageError::Unreachable { registry: self.registry.clone(), reason, is_proxied: false }
     }
 
     /// The error for an unexpected response.

@@ -115,13 +115,14 @@ impl Session<'_> {
         } else {
             excerpt(&http_error_cause(error))
         };
-        if let Ok(Some(proxy)) = self.settings.proxies.for_url(url) {
+        let proxy = self.settings.proxies.for_url(url).ok().flatten();
+        if let Some(proxy) = proxy {
             reason = format!("{reason} (through the proxy `{}`)", host_of(proxy));
         }
         if host != self.registry {
             reason = format!("{reason} (`{}` refers to this host)", self.registry);
         }
-        ImageError::Unreachable { registry: host, reason }
+        ImageError::Unreachable { registry: host, reason, is_proxied: proxy.is_some() }
     }
 }
 

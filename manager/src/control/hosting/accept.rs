@@ -8,10 +8,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use skep_api::{
-    Author, Caller, CodedError, Digest, Error, ErrorKind, IdGen, NodeState, OrderBy, Provenance,
-    Result, RevisionOrigin, RoutePorts, RouteSpec, RouteTls, Service, Time,
-};
+use skep_api::{Author, Caller, Digest, Error, ErrorKind, IdGen, NodeState, OrderBy, Provenance, Result, RevisionOrigin, RoutePorts, RouteSpec, RouteTls, Service, Time};
 use skep_manager_core::hosting::{
     self, Invitation, Starter, VISITOR_NAME_RULE, check_visitor_name,
 };
@@ -69,7 +66,7 @@ impl Inner {
         &self,
         request: pb::AcceptInvitationRequest,
         from: Option<IpAddr>,
-    ) -> std::result::Result<pb::AcceptedInvitation, CodedError> {
+    ) -> Result<pb::AcceptedInvitation> {
         let proof = super::proof(&request.proof)?;
         if proof == super::invitations::TRIAL_PROOF {
             return Err(Error::invalid("the proof is not the digest of a token").into());
@@ -123,7 +120,7 @@ impl Inner {
         view: &View,
         visitor: &Visitor,
         ids: &mut IdGen,
-    ) -> std::result::Result<Vec<Change>, CodedError> {
+    ) -> Result<Vec<Change>> {
         if view.access_of(visitor.proof).is_some() {
             return Ok(Vec::new());
         }

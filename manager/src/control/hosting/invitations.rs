@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{Detail, Digest, Error, RateLimit, Result, Tenant, excerpt, format_duration};
+use skep_api::{Digest, Error, RateLimit, Result, Tenant, excerpt, format_duration, ErrorDetail};
 use skep_manager_core::hosting::{
     Invitation, InvitationUpdate, LinkChange, Loan, Starter, TenantTemplate,
     VISITOR_NAME_BYTES_MAX, admit_share_image,
@@ -120,16 +120,15 @@ impl Inner {
         let view = self.group.reader().view();
         let name = format!("{:x<VISITOR_NAME_BYTES_MAX$}", super::accept::free_name(&view));
         let reword = |error: Error| {
-            let plain = |text: &str| match Detail::of(text) {
-                Some(Detail::RaiseQuota(key)) => format!("raise it with `--set {key}=VALUE`"),
-                Some(Detail::ChangePolicy(key)) => format!("allow it with `--set {key}=VALUE`"),
-                _ => text.replace(&name, "NAME"),
+            let plain = |text: &str| text.replace(&name, "NAME");
+            let set = |verb: &str, key: &str| Some(format!("{verb} it with `--set {key}=VALUE`"));
+            let hint = match error.detail.as_deref() {
+                Some(ErrorDetail::RaiseQuota(key)) => set("raise", key),
+                Some(ErrorDetail::ChangePolicy(key)) => set("allow", key),
+                _ => error.hint.as_deref().map(plain),
             };
-            Error {
-                message: format!("a visitor would be refused: {}", plain(&error.message)),
-                hint: error.hint.as_deref().map(plain),
-                kind: error.kind,
-            }
+            let message = format!("a visitor would be refused: {}", plain(&error.message));
+            Error { hint, ..Error::new(error.kind, message) }
         };
         let tenant = self.trial_tenant(&view, invitation, &name).map_err(reword)?;
         let Some(starter) = starter else { return Ok((tenant, None)) };
@@ -312,7 +311,7 @@ impl pb::invitations_server::Invitations for Control {
         let control = self.for_caller(request.extensions(), "AcceptInvitation");
         let control = control.map_err(|error| skep_wire::to_status(&error))?;
         let accepted = Box::pin(control.0.accept_invitation(request.into_inner(), from)).await;
-        accepted.map(tonic::Response::new).map_err(|error| skep_wire::coded_status(&error))
+        answer(accepted)
     }
 }
 

@@ -5,10 +5,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use parking_lot::Mutex;
-use skep_api::{
-    CodedError, Digest, Error, ErrorCode, ErrorKind, RateLimit, RefillRate, Remote, RetryAfter,
-    TokenBucket,
-};
+use skep_api::{Digest, Error, ErrorKind, RateLimit, RefillRate, Remote, TokenBucket, ErrorDetail};
 use skep_manager_core::hosting::Invitation;
 use tokio::time::Instant;
 
@@ -20,7 +17,7 @@ enum Visitors {
     At(Option<IpAddr>),
 }
 
-type Admission = Result<(), CodedError>;
+type Admission = Result<(), Error>;
 type Buckets = BTreeMap<(Digest, Visitors), (TokenBucket<Instant>, RefillRate)>;
 
 /// The buckets that are not full, by their invitation's identity.
@@ -54,10 +51,10 @@ fn check(buckets: &Buckets, of: &Invitation, from: Option<IpAddr>, now: Instant)
         if !wait.is_zero() {
             let origin = if visitors == Visitors::All { "" } else { " from your address" };
             let message = format!("too many visitors{origin} have just used this invitation");
-            let retry = RetryAfter::new(wait.as_secs() + 1);
-            let error = Error::new(ErrorKind::Unavailable, message)
-                .hint(format!("try again in {} s", retry.seconds));
-            return Err(CodedError::new(ErrorCode::RateLimited, error).with(&retry));
+            let seconds = wait.as_secs() + 1;
+            return Err(Error::new(ErrorKind::Unavailable, message)
+                .hint(format!("try again in {seconds} s"))
+                .with_detail(ErrorDetail::RetryAfter(seconds)));
         }
     }
     Ok(())

@@ -25,7 +25,7 @@ async fn followers_forward_calls_and_streams_and_reads_are_linearizable() {
     assert_eq!(refused.message, "config c0 already exists", "errors come through");
     let spec = pb::NetworkSpec { name: "a b".to_owned(), ..Default::default() };
     let refused = swarm.control(one).create_network(spec).await.expect_err("an invalid name");
-    assert_eq!(refused.metadata().get("skep-code").expect("a code"), "invalid-name");
+    assert!(skep_wire::from_status(&refused).hint.is_some(), "headers come through");
     let large =
         pb::ConfigSpec { name: "large".to_owned(), data: vec![7; 900_000], ..Default::default() };
     swarm.control(two).create_config(large).await.expect("large messages come through");

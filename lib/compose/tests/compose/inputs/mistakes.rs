@@ -1,6 +1,6 @@
 //! A newcomer's mistakes get the line, and advice that is valid.
 
-use skep_api::{Error, RestartCondition};
+use skep_api::{Error, RestartCondition, Subject};
 use skep_compose::{Conversion, Options, SourceFile, advise, convert_files, locate_refusal};
 
 use super::{Files, deploy, load};
@@ -52,15 +52,18 @@ fn an_error_has_its_line_and_a_hint() {
 fn a_refusal_by_the_managers_gets_the_line_of_its_key() {
     let text = file("    ports: ['2377:80']\n    x-skep:\n      schedule: '@daily'");
     let project = load(&[&text], &[]).unwrap().project;
-    let hint = |message: &str| {
+    let hint = |error: Error| {
         let sources = [SourceFile { name: "c.yml", text: &text }];
-        locate_refusal(Error::invalid(message), "s", &project, &sources).hint.unwrap_or_default()
+        locate_refusal(error, "s", &project, &sources).hint.unwrap_or_default()
     };
-    assert_eq!(hint("port 2377 is reserved"), "see c.yml, line 4, column 5");
-    let prefix = "failed to create service s_web:";
-    assert_eq!(hint(&format!("{prefix} label skep.schedule: no")), "see c.yml, line 6, column 7");
-    assert_eq!(hint(&format!("{prefix} something else")), "see c.yml, line 2, column 3");
-    assert_eq!(hint("failed to create service other: no"), "");
+    let no = || Error::invalid("no");
+    let service = |name: &str| Subject::Object { kind: "service".into(), name: name.into() };
+    let option = Error::invalid_option("skep.schedule", "no");
+    assert_eq!(hint(no().about(Subject::Port(2377))), "see c.yml, line 4, column 5");
+    assert_eq!(hint(no().in_setting("ports").about(service("s_web"))), "see c.yml, line 4, column 5");
+    assert_eq!(hint(option.about(service("s_web"))), "see c.yml, line 6, column 7");
+    assert_eq!(hint(no().about(service("s_web"))), "see c.yml, line 2, column 3");
+    assert_eq!(hint(no().about(service("other"))), "");
 }
 
 #[test]

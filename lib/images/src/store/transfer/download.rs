@@ -288,7 +288,7 @@ impl ImageSource<'_> {
         let failed = |error: Error| match error.kind {
             // The managers' copies are damaged too, which no retry changes.
             ErrorKind::FailedPrecondition => {
-                ImageError::Damaged { path: blob.to_string().into(), reason: error.message }
+                ImageError::Damaged { path: blob.to_string().into(), reason: error.message, is_blob: true }
             }
             _ => ImageError::Peer { name: self.name.clone(), reason: error.message },
         };

@@ -89,8 +89,9 @@ impl Needs<'_> {
             },
             Resource::Store { owner, label, node } => {
                 let node = node.map(|node| format!("@{node}")).unwrap_or_default();
-                ErrorCode::StoreInUse
-                    .error(&[&format!("{owner}/{label}{node}"), &self.services().join(", ")])
+                let services = self.services().join(", ");
+                refused(format!("store {owner}/{label}{node} is in use by {services}"))
+                    .with_code(ErrorCode::StoreInUse)
                     .hint("remove these services first, or add `--force`")
             }
             Resource::Image { name, .. } => {

@@ -90,7 +90,7 @@ fn check_llm_token(spec: &ServiceSpec, endpoint: &LlmEndpoint) -> Result<()> {
     match &endpoint.token_path {
         Some(path) if !crate::write::stores::has_secret_at(spec, path) => {
             let label = LlmEndpoint::LABEL;
-            Err(Error::invalid(format!("label {label}: the service has no secret at {path:?}"))
+            Err(Error::invalid_option(label, format!("the service has no secret at {path:?}"))
                 .hint("add the secret to the service, and set its target as `token_secret`"))
         }
         _ => Ok(()),
@@ -104,8 +104,8 @@ fn check_level(view: &View, label: &str, needed: u32) -> Result<()> {
 
 fn check_unscheduled(spec: &ServiceSpec) -> Result<()> {
     if spec.is_scheduled() {
-        let message = format!("label {BEFORE_UPDATE}: a scheduled job runs only on its schedule");
-        return Err(Error::invalid(message).hint("remove one of the two options"));
+        let rule = "a scheduled job runs only on its schedule";
+        return Err(Error::invalid_option(BEFORE_UPDATE, rule).hint("remove one of the two options"));
     }
     Ok(())
 }
@@ -113,11 +113,11 @@ fn check_unscheduled(spec: &ServiceSpec) -> Result<()> {
 fn check_schedule(view: &View, spec: &ServiceSpec, schedule: &Schedule) -> Result<()> {
     let (label, mode, cron) = (Schedule::LABEL, spec.mode.name(), &schedule.cron);
     if !spec.mode.is_job() {
-        return Err(Error::invalid(format!("label {label}: a {mode} service is not a job"))
+        return Err(Error::invalid_option(label, format!("a {mode} service is not a job"))
             .hint("set the mode to `replicated-job` or `global-job`"));
     }
     Timetable::new(schedule)?.after(view.date(view.time())).map(drop).ok_or_else(|| {
-        Error::invalid(format!("label {label}: `{cron}` matches no date"))
+        Error::invalid_option(label, format!("`{cron}` matches no date"))
             .hint("check the day and the month")
     })
 }
@@ -125,12 +125,12 @@ fn check_schedule(view: &View, spec: &ServiceSpec, schedule: &Schedule) -> Resul
 fn check_autoscale(spec: &ServiceSpec, policy: &Autoscale) -> Result<()> {
     let (label, mode, max) = (Autoscale::LABEL, spec.mode.name(), policy.max);
     if !matches!(spec.mode, Mode::Replicated { .. }) {
-        return Err(Error::invalid(format!("label {label}: a {mode} service does not scale"))
+        return Err(Error::invalid_option(label, format!("a {mode} service does not scale"))
             .hint("set the mode to `replicated`"));
     }
     if max > REPLICAS_MAX {
-        let message = format!("label {label}: `max` must be at most {REPLICAS_MAX}, got {max}");
-        return Err(Error::invalid(message));
+        let rule = format!("`max` must be at most {REPLICAS_MAX}, got {max}");
+        return Err(Error::invalid_option(label, rule));
     }
     Ok(())
 }

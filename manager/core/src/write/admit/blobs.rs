@@ -27,7 +27,7 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     if crate::write::stores::has_secret_at(spec, &path) {
         return Ok(());
     }
-    Err(Error::invalid(format!("label {label}: the service has no secret at {path:?}"))
+    Err(Error::invalid_option(label, format!("the service has no secret at {path:?}"))
         .hint("add the secret to the service, and set its target as `credentials_secret`"))
 }
 

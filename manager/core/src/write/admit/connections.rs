@@ -31,7 +31,7 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
             [_] => continue,
             _ => ("several files", "set `ca` to the absolute path of one"),
         };
-        return Err(Error::invalid(format!("label {label}: `ca` {ca:?} names {fault}")).hint(hint));
+        return Err(Error::invalid_option(label, format!("`ca` {ca:?} names {fault}")).hint(hint));
     }
     Ok(())
 }

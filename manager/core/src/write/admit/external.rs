@@ -39,7 +39,7 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
                 .hint(format!("remove the label {label}")))
         }
         (true, false) if spec.mode.is_job() => {
-            Err(Error::invalid(format!("label {label}: the job {name} would never complete"))
+            Err(Error::invalid_option(label, format!("the job {name} would never complete"))
                 .hint("use the mode `replicated` or `global`"))
         }
         (true, false) => check_level(view, &format!("label {label}"), EXTERNAL_LEVEL),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{Error, ErrorCode, Result};
+use skep_api::{Error, Result};
 
 /// A DNS label's length.
 pub(super) const DNS_NAME_MAX: usize = 63;
@@ -16,7 +16,7 @@ pub(crate) fn check_dns(name: &str) -> Result<()> {
         return Err(Error::invalid("meta: name must be provided"));
     }
     if !is_framed(name) || !name.chars().all(inside) {
-        return Err(ErrorCode::InvalidName.error(&[]).hint(format!(
+        return Err(Error::invalid("name must be valid as a DNS name component").hint(format!(
             "`{name}`: use letters, digits, `-` and `_`, with a letter or digit first and last"
         )));
     }

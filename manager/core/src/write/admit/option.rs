@@ -22,7 +22,7 @@ pub(super) fn check(labels: &BTreeMap<String, String>) -> Result<()> {
         }
         let (label, key) = (excerpt(label), excerpt(key));
         return Err(
-            Error::invalid(format!("label {label}: unknown option `{key}`")).hint(suggestion(&key))
+            Error::invalid_option(&label, format!("unknown option `{key}`")).hint(suggestion(&key))
         );
     }
     ServiceOptions::parse(labels).map(drop)
@@ -35,15 +35,15 @@ pub(super) fn check_sleep(spec: &ServiceSpec) -> Result<()> {
         _ => ServiceOptions::SCALE_TO_ZERO,
     };
     let refused = |why: &str, suggestion: &'static str| {
-        let message = format!("label {label}: the service could not be woken: {why}");
-        Err(Error::invalid(message).hint(suggestion))
+        let rule = format!("the service could not be woken: {why}");
+        Err(Error::invalid_option(label, rule).hint(suggestion))
     };
     if !spec.labels.contains_key(label) {
         return Ok(());
     }
     if !matches!(spec.mode, Mode::Replicated { .. }) {
-        let message = format!("label {label}: a {} service does not scale", spec.mode.name());
-        return Err(Error::invalid(message).hint("this option applies to replicated services only"));
+        let rule = format!("a {} service does not scale", spec.mode.name());
+        return Err(Error::invalid_option(label, rule).hint("this option applies to replicated services only"));
     }
     if spec.endpoint.mode == EndpointMode::DnsRoundRobin {
         return refused(

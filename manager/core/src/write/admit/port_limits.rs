@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::levels::RECORDS_LEVEL;
-use skep_api::{Error, ErrorKind, PortConfig, Protocol, Result, Service};
+use skep_api::{Error, ErrorKind, PortConfig, Protocol, Result, Service, Subject};
 
 use crate::state::{Change, Key, Object, View};
 
@@ -74,7 +74,7 @@ fn check(view: &View, stack: Option<&str>, port: &PortConfig) -> Result<()> {
         || (port.protocol == Protocol::Tcp && managers.any(|(_, own)| own.parse() == Ok(number)))
     {
         return Err(Error::invalid(format!("port {number} is reserved for traffic between nodes"))
-            .hint("publish another port"));
+            .hint("publish another port").about(Subject::Port(number)));
     }
     let Some(addr) = port.host_ip() else { return Ok(()) };
     let refused = |kind, rule: &str| {
@@ -82,7 +82,7 @@ fn check(view: &View, stack: Option<&str>, port: &PortConfig) -> Result<()> {
     };
     if stack.is_some() {
         return Err(refused(ErrorKind::PermissionDenied, "swarm-wide access")
-            .hint("remove the address, or ask an administrator to publish the port"));
+            .hint("remove the address, or ask an administrator to publish the port").about(Subject::Port(number)));
     }
     if view.level() < RECORDS_LEVEL {
         return Err(refused(ErrorKind::FailedPrecondition, "feature level 4")

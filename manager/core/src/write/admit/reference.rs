@@ -34,7 +34,7 @@ pub(super) fn resolve(view: &View, spec: &mut ServiceSpec) -> Result<()> {
         }
     }
     refuse_missing("config", missing)?;
-    resolve_networks(view, spec)
+    resolve_networks(view, spec).map_err(|error| error.in_setting("networks"))
 }
 
 fn refuse_missing(kind: &str, missing: Vec<String>) -> Result<()> {
@@ -42,7 +42,7 @@ fn refuse_missing(kind: &str, missing: Vec<String>) -> Result<()> {
     match missing.is_empty() {
         true => Ok(()),
         false => Err(Error::invalid(format!("{kind}{plural} not found: {}", missing.join(", ")))
-            .hint(format!("create it first: `skep {kind} create NAME FILE`"))),
+            .hint(format!("create it first: `skep {kind} create NAME FILE`")).in_setting(&format!("{kind}s"))),
     }
 }
 
@@ -60,19 +60,20 @@ pub(super) fn check_targets(component: &ComponentSpec) -> Result<()> {
                 format!("malformed file {kind} reference, invalid target file name provided");
             return Err(Error::invalid(message));
         }
+        let refused = |message: String| Error::invalid(message).in_setting(&format!("{kind}s"));
         let base = if kind == "secret" { path::SECRETS_DIR } else { path::CONFIGS_DIR };
         // Swarm's managers accept any name and rely on the node to protect its files.
         let place = path::absolute(base, target).map_err(|reason| {
-            Error::invalid(format!("{kind} reference '{name}': target `{target}` {reason}"))
+            refused(format!("{kind} reference '{name}': target `{target}` {reason}"))
         })?;
         match taken.insert(place.clone(), (kind, name)) {
             Some((other_kind, other)) if other_kind == kind => {
-                return Err(Error::invalid(format!(
+                return Err(refused(format!(
                     "{kind} references '{other}' and '{name}' have a conflicting target: '{target}'"
                 )));
             }
             Some((other_kind, other)) => {
-                return Err(Error::invalid(format!(
+                return Err(refused(format!(
                     "{other_kind} '{other}' and {kind} '{name}' are both at {place}"
                 )));
             }

@@ -126,7 +126,7 @@ pub fn admit_promote_rollout(
 
 /// Refuses stages that the rest of the spec contradicts.
 pub(crate) fn check_stages(spec: &ServiceSpec, stages: &[RolloutStage]) -> Result<()> {
-    let invalid = |what: String| Error::invalid(format!("label {}: {what}", RolloutStage::LABEL));
+    let invalid = |what: String| Error::invalid_option(RolloutStage::LABEL, what);
     if spec.mode.is_job() {
         return Err(invalid(format!("a {} has no rolling updates", spec.mode.name()))
             .hint("remove the option, or set the mode to `replicated` or `global`"));

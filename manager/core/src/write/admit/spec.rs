@@ -38,7 +38,7 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<()> {
     for update in [&spec.update, &spec.rollback].into_iter().flatten() {
         check_update(update)?;
     }
-    port::check(&spec.endpoint)
+    port::check(&spec.endpoint).map_err(|error| error.in_setting("ports"))
 }
 
 fn check_mode(mode: Mode) -> Result<()> {
@@ -80,8 +80,9 @@ fn check_job(spec: &ServiceSpec) -> Result<()> {
 
 fn check_task(task: &TaskSpec) -> Result<()> {
     check_component(&task.component)?;
-    check_resources(&task.limits)?;
-    check_resources(&task.reservations)?;
+    for resources in [&task.limits, &task.reservations] {
+        check_resources(resources).map_err(|error| error.in_setting("deploy.resources"))?;
+    }
     check_generic(task)?;
     task.log_driver.as_ref().map_or(Ok(()), check_log)?;
     check_placement(&task.placement)
@@ -158,7 +159,7 @@ fn check_mounts(component: &ComponentSpec) -> Result<()> {
             MountKind::Tmpfs { .. } => ("tmpfs", None),
         };
         let refuse = |reason: String| {
-            Err(Error::invalid(format!("invalid mount config for type \"{kind}\": {reason}")))
+            Err(Error::invalid(format!("invalid mount config for type \"{kind}\": {reason}")).in_setting("volumes"))
         };
         if !target.starts_with('/') {
             let reason = format!("invalid mount path: '{target}' mount path must be absolute");
@@ -238,7 +239,7 @@ fn check_placement(placement: &Placement) -> Result<()> {
     for constraint in &placement.constraints {
         Constraint::parse(constraint).map_err(|error| {
             Error::invalid(error.to_string())
-                .hint(format!("`{constraint}`: write it like `node.labels.storage == raid`"))
+                .hint(format!("`{constraint}`: write it like `node.labels.storage == raid`")).in_setting("deploy.placement.constraints")
         })?;
     }
     Ok(())

@@ -6,10 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{
-    Compat, ConfigSpec, Error, Id, IdGen, Meta, NetworkSpec, OrderBy, Result, RouteSpec,
-    STACK_LABEL, SecretSpec, Service, ServiceSpec,
-};
+use skep_api::{Compat, ConfigSpec, Error, Id, IdGen, Meta, NetworkSpec, OrderBy, Result, RouteSpec, STACK_LABEL, SecretSpec, Service, ServiceSpec, Subject};
 
 use super::action::{Action, Actions, Verb};
 use super::secret_variables::VARIABLE_LABEL;
@@ -156,7 +153,7 @@ pub fn admit_remove_stack(view: &View, stack: &str) -> Result<(Vec<Change>, Vec<
     }
     let refused = |error: Error| {
         let message = format!("failed to remove some resources from stack: {stack}");
-        Error { kind: error.kind, message, hint: Some(format!("{error}; nothing was removed")) }
+        Error::new(error.kind, message).hint(format!("{error}; nothing was removed"))
     };
     let mut secrets: Vec<_> = view.secrets().filter(|o| is_part(&o.meta, &o.spec.labels)).collect();
     secrets.order_by_key(|o| &o.spec.name);
@@ -418,7 +415,7 @@ fn check_external(view: &View, names: &[String]) -> Result<()> {
             "network {name:?} is declared as external, but could not be found. You need to create \
              a swarm-scoped network before the stack is deployed"
         ))
-        .hint("remove `external` to let the stack create the network")),
+        .hint("remove `external` to let the stack create the network").about(Subject::Network(name.clone()))),
         None => Ok(()),
     }
 }
@@ -426,6 +423,7 @@ fn check_external(view: &View, names: &[String]) -> Result<()> {
 /// Names the rejected stack object in the error.
 pub(super) fn failed(act: &str, kind: &str, name: &str, error: Error) -> Error {
     Error { message: format!("failed to {act} {kind} {name}: {}", error.message), ..error }
+.about(Subject::Object { kind: kind.to_owned(), name: name.to_owned() })
 }
 
 impl StackRequest {

@@ -261,7 +261,7 @@ fn check_volumes(view: &View, spec: &ServiceSpec) -> Result<()> {
         return Ok(());
     };
     let (service, unknown) = (&spec.name, excerpt(&unknown));
-    Err(Error::invalid(format!("label {label}: service {service} mounts no volume `{unknown}`"))
+    Err(Error::invalid_option(label, format!("service {service} mounts no volume `{unknown}`"))
         .hint("list the names of volumes that the service mounts; bind mounts cannot be backed up"))
 }
 

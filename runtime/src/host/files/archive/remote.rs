@@ -62,9 +62,8 @@ impl Exchange {
         let frame = timeout(SILENCE_MAX, self.stream.next::<Message>()).await.ok().flatten();
         match frame.ok_or_else(interrupted)? {
             Frame::Message(Message::Failed(kind, message, hint)) => Err(Error {
-                kind: KINDS[kind % KINDS.len()],
-                message: bounded(&message),
                 hint: hint.as_deref().map(bounded),
+                ..Error::new(KINDS[kind % KINDS.len()], bounded(&message))
             }),
             frame => Ok(frame),
         }
@@ -149,7 +148,7 @@ impl Transfer {
         };
         stream.send(&match outcome {
             Ok(stat) => Message::Done(stat),
-            Err(Error { kind, message, hint }) => {
+            Err(Error { kind, message, hint, .. }) => {
                 Message::Failed(KINDS.iter().position(|it| *it == kind).unwrap_or(0), message, hint)
             }
         });
