@@ -11,7 +11,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::levels::ALL_VOLUMES_LEVEL;
 use skep_api::{BackupPlan, Id, MountKind, Node, Service, ServiceSpec, Slot, Time};
 
 use super::coverage::may_run_on;
@@ -20,6 +19,9 @@ use crate::query::mounts::{Mounts, is_for_any_slot, may_be_equal, pattern, sourc
 use crate::query::updates::replaces_tasks;
 use crate::state::labels::volumes_of;
 use crate::state::{HeldVolume, NodeVolumes, View, Volume, is_global};
+
+/// The backups of a state below this feature level have only the volumes in `backup_volumes`.
+const ALL_VOLUMES_SINCE: u32 = 11;
 
 /// A volume on one node that is backed up.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -170,8 +172,7 @@ impl<'a> Choice<'a> {
             Some("it has the label skep.backup=false")
         } else if BackupPlan::is_wanted_by(&self.node.spec.labels) == Some(false) {
             Some("its node has the label skep.backup=false")
-        } else if self.view.level() < ALL_VOLUMES_LEVEL {
-            // A state of such a level is also restored by this rule.
+        } else if self.view.level() < ALL_VOLUMES_SINCE {
             Some("it is not in `backup_volumes`, which is needed below feature level 11")
         } else {
             None
@@ -207,13 +208,7 @@ mod tests {
     use super::*;
     use crate::tests::{Cluster, cluster, service_spec};
     use crate::write::backup::restore::volumes::check_destination;
-    use crate::{Change, FEATURE_LEVEL, admit_create_service, admit_volume_report};
-
-    fn swarm(nodes: &str) -> Cluster {
-        let mut swarm = cluster(nodes);
-        swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
-        swarm
-    }
+    use crate::{admit_create_service, admit_volume_report};
 
     fn report(swarm: &mut Cluster, volumes: Vec<ReportedVolume>) {
         let (view, report) = (swarm.view(), VolumeReport::new(volumes, Vec::new()));
@@ -228,7 +223,7 @@ mod tests {
 
     #[test]
     fn every_named_volume_is_backed_up_unless_it_or_its_node_opts_out() {
-        let mut swarm = swarm("node n1");
+        let mut swarm = cluster("node n1");
         swarm.run("svc a volume=plain volume=part{{.Task.Slot}} volume=of-{{.Node.Hostname}}");
         swarm.run("svc b volume=listed label=skep.backup_volumes:listed");
         let mut spec = service_spec("c", &["volume=cache{{.Task.Slot}}"]);
@@ -268,7 +263,7 @@ mod tests {
 
     #[test]
     fn a_restore_is_refused_a_node_on_which_the_tasks_would_not_find_the_volume() {
-        let swarm = swarm("node n1\nnode n2 down\nnode n3 drain");
+        let swarm = cluster("node n1\nnode n2 down\nnode n3 drain");
         let view = swarm.view();
         let id = |host: &str| view.find_node(host).unwrap().id;
         for (words, to, origin, is_accepted) in [
