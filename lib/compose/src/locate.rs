@@ -72,7 +72,7 @@ pub fn refusal_path(refusal: &Error, stack: &str, project: &Project) -> Option<V
             Some(path(&["networks", key]))
         }
         Subject::Port(number) => {
-            let publishes = |port: &crate::Port| port.published == u32::from(*number);
+            let publishes = |port: &crate::Port| port.published == u64::from(*number);
             let (key, _) =
                 project.services.iter().find(|(_, it)| it.ports.iter().any(publishes))?;
             Some(path(&["services", key, "ports"]))

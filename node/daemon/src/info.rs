@@ -11,7 +11,6 @@ use skep_wire::{from_status, pb};
 use skep_worker::Volumes;
 use tonic::transport::Channel;
 
-use crate::routes::locked;
 use crate::swarm::{State, Swarm};
 use crate::{disk_probe, memory, system};
 
@@ -88,7 +87,7 @@ impl Swarm {
         self.machine().plugin()?;
         match &*self.state().await {
             State::Outside => Err(self.no_swarm()),
-            State::Locked(_) => Err(locked()),
+            State::Locked(_) => Err(Error::locked()),
             State::Member(member) => {
                 let manager =
                     member.manager().await.ok_or_else(|| self.machine().edition.no_manager())?;
@@ -171,7 +170,7 @@ impl Swarm {
     /// Fails on a manager that cannot read the swarm's state, and so does not know the services.
     pub(crate) async fn check_services_known(&self) -> Result<()> {
         match &*self.state().await {
-            State::Locked(_) => Err(locked()),
+            State::Locked(_) => Err(Error::locked()),
             State::Member(member)
                 if member.peer().role == NodeRole::Manager && member.manager().await.is_none() =>
             {

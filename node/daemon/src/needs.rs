@@ -72,7 +72,7 @@ impl Swarm {
         let (name, kind) = (request.name.as_str(), request.kind());
         let (channel, node, is_managed) = match &*self.state().await {
             State::Member(it) => (it.channel.clone(), it.peer().node, it.worker().is_managed()),
-            State::Locked(_) => return Err(crate::routes::locked()),
+            State::Locked(_) => return Err(Error::locked()),
             _ => return Ok(Vec::new()),
         };
         let image = match self.tenant_call(by).await? {

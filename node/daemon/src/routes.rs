@@ -94,7 +94,7 @@ impl Routes {
                 };
                 own.fallback(refusal).layer(from_fn(local))
             }
-            ServedRole::Locked => own.fallback(|| refuse(locked())).layer(from_fn(local)),
+            ServedRole::Locked => own.fallback(|| refuse(Error::locked())).layer(from_fn(local)),
             ServedRole::Worker { logs, delayed } => {
                 let refusal = move || {
                     let hint = delayed.borrow().as_ref().map(|cause| match &cause.hint {

@@ -18,26 +18,24 @@ impl<E: Into<Error>> From<E> for Failure {
 
 /// Converts a gRPC error.
 pub(crate) fn refused(status: Status) -> Failure {
-    let mut coded = CodedError::from(skep_wire::from_status(&status));
-    coded.code = skep_wire::code_of(&status);
-    // The error is worth showing without them.
-    coded.records = skep_wire::records_of(status.metadata()).unwrap_or_default();
-    if coded.code == Some(ErrorCode::UnknownMethod) {
-        coded.error = coded.error.hint("this needs a newer daemon: upgrade every manager");
-    }
-    Failure(coded)
+    let error = skep_wire::from_status(&status);
+    Failure(match error.code {
+        Some(ErrorCode::UnknownMethod) => {
+            error.hint("this needs a newer daemon: upgrade every manager")
+        }
+        _ => error,
+    })
 }
 
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
-        let Error { kind, message, hint, .. } = self.0.error;
+        let Error { kind, message, hint, detail, .. } = self.0;
         let status = StatusCode::from_u16(kind.http_status());
         let mut body = serde_json::json!({ "message": message, "hint": hint });
-        if let Some(Detail::RaiseQuota(name)) = hint.as_deref().and_then(Detail::of) {
-            body["quota"] = name.into();
-        }
-        if let Ok(Some(retry)) = self.0.records.get::<RetryAfter>() {
-            body["retryAfter"] = retry.seconds.into();
+        match detail.map(|detail| *detail) {
+            Some(ErrorDetail::RaiseQuota(name)) => body["quota"] = name.into(),
+            Some(ErrorDetail::RetryAfter(seconds)) => body["retryAfter"] = seconds.into(),
+            _ => {}
         }
         (status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), Json(body)).into_response()
     }
@@ -51,19 +49,19 @@ mod tests {
 
     #[test]
     fn a_call_that_the_leader_lacks_asks_for_an_upgrade() {
-        let status = Status::permission_denied("Permission denied: unknown method /a/B");
-        assert!(refused(status).0.error.hint.unwrap().contains("upgrade every manager"));
+        let status = skep_wire::to_status(&Error::invalid("no").with_code(ErrorCode::UnknownMethod));
+        assert!(refused(status).0.hint.unwrap().contains("upgrade every manager"));
     }
 
     #[tokio::test]
     async fn a_quota_and_a_delay_have_fields_of_their_own() {
-        let limited = CodedError::new(ErrorCode::RateLimited, Error::invalid("busy"));
+        let limited = Error::invalid("busy").with_detail(ErrorDetail::RetryAfter(7));
         for (error, key, expected) in [
-            (limited.with(&RetryAfter::new(7)), "retryAfter", json!(7)),
-            (skep_api::Quota::Tasks.exceeded("ann", 1, 2, 1).into(), "quota", json!("tasks")),
-            (Error::invalid("try again in 9 s").into(), "retryAfter", Value::Null),
+            (limited, "retryAfter", json!(7)),
+            (skep_api::Quota::Tasks.exceeded("ann", 1, 2, 1), "quota", json!("tasks")),
+            (Error::invalid("try again in 9 s"), "retryAfter", Value::Null),
         ] {
-            let body = refused(skep_wire::coded_status(&error)).into_response().into_body();
+            let body = refused(skep_wire::to_status(&error)).into_response().into_body();
             let bytes = axum::body::to_bytes(body, usize::MAX).await.unwrap();
             assert_eq!(serde_json::from_slice::<Value>(&bytes).unwrap()[key], expected);
         }

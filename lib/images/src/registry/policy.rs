@@ -26,7 +26,7 @@ impl Policy {
         Err(ImageError::NotAllowed {
             registry: host.to_owned(),
             repository: path.clone(),
-            allowed: excerpt(&allowed).to_string(),
+            allowed: excerpt(&allowed),
         })
     }
 

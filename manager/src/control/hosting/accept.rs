@@ -69,7 +69,7 @@ impl Inner {
     ) -> Result<pb::AcceptedInvitation> {
         let proof = super::proof(&request.proof)?;
         if proof == super::invitations::TRIAL_PROOF {
-            return Err(Error::invalid("the proof is not the digest of a token").into());
+            return Err(Error::invalid("the proof is not the digest of a token"));
         }
         self.group.read().await.map_err(|error| conceal("", &error.into()))?;
         crate::timekeeper::catch_up(&self.group).await;

@@ -102,7 +102,7 @@ mod tests {
         ] {
             let from = client_address(Some(&Remote(remote.into())));
             let taken = rates.take(&invitation, from, start + Duration::from_secs(second));
-            let message = taken.err().map(|coded| coded.error.message).unwrap_or_default();
+            let message = taken.err().map(|error| error.message).unwrap_or_default();
             assert!(message.contains(refusal), "{remote}: {message}");
             assert_eq!(message.is_empty(), refusal.is_empty(), "{remote}: {message}");
         }
