@@ -3,8 +3,6 @@
 //! Managers never dial nodes. A node learns of a job through its log subscription and calls back;
 //! the two streams of that call carry the job's data under gRPC's flow control.
 
-mod job;
-
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -13,12 +11,10 @@ use futures_util::stream::{self, Stream};
 use parking_lot::{Mutex, MutexGuard};
 use skep_api::{Error, ErrorKind, Id, Node, Result, TenantStorage};
 use skep_manager_core::StoreName;
-use skep_wire::pb;
+use skep_wire::{Job, pb};
 use skep_wire::pb::store_job_reply::Reply;
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Streaming;
-
-pub(crate) use self::job::Job;
 
 /// How long a ready node may take to call back, reconnecting to a new leader included.
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,7 +36,6 @@ pub(crate) struct StoreJobs {
 
 struct Waiting {
     node: Id<Node>,
-    job: pb::StoreJob,
     accepted: oneshot::Sender<RunningJob>,
 }
 
@@ -72,12 +67,12 @@ impl StoreJobs {
     }
 
     /// Offers a job to `node`. Returns `None` if the node does not accept it in time.
-    async fn offer(&self, node: Id<Node>, job: pb::StoreJob) -> Option<RunningJob> {
+    async fn offer(&self, node: Id<Node>, id: u64) -> Option<RunningJob> {
         let (accepted, running) = oneshot::channel();
         self.waiting.send_modify(|jobs| {
             jobs.retain(|_, waiting| !waiting.accepted.is_closed());
             if jobs.len() < WAITING_MAX {
-                jobs.insert(job.id, Waiting { node, job, accepted });
+                jobs.insert(id, Waiting { node, accepted });
             }
         });
         tokio::time::timeout(CALLBACK_TIMEOUT, running).await.ok()?.ok()
@@ -86,14 +81,12 @@ impl StoreJobs {
     /// Starts a job on `node`. A node that does not know its kind ends it with an error.
     pub(crate) async fn begin(&self, node: Id<Node>, job: Job) -> Result<RunningJob> {
         let id = getrandom::u64().map_err(|error| Error::internal(error.to_string()))?;
-        let (offer, first) = job.encode(id)?;
-        let running = self.offer(node, offer).await.ok_or_else(|| {
+        let data = job.encode()?;
+        let running = self.offer(node, id).await.ok_or_else(|| {
             Error::new(ErrorKind::Unavailable, format!("node {node} did not respond"))
         })?;
-        if let Some(data) = first {
-            // If the node has gone, the next reply says so.
-            let _ = running.upload.send(pb::StoreChunk { data, end: false }).await;
-        }
+        // If the node has gone, the next reply says so.
+        let _ = running.upload.send(pb::StoreChunk { data, end: false }).await;
         Ok(running)
     }
 
@@ -131,17 +124,15 @@ impl StoreJobs {
     ) -> impl Stream<Item = pb::SubscriptionsMessage> + Send + use<> {
         stream::unfold(
             (self.waiting.subscribe(), Vec::new()),
-            move |(mut jobs, mut sent)| async move {
-                let is_new =
-                    |waiting: &Waiting| waiting.node == node && !sent.contains(&waiting.job.id);
-                let store_jobs = {
-                    let all = jobs.wait_for(|all| all.values().any(is_new)).await.ok()?;
-                    let new = all.values().filter(|waiting| is_new(waiting));
-                    let new = new.map(|waiting| waiting.job.clone()).collect();
+            move |(mut waiting, mut sent)| async move {
+                let is_new = |(id, it): &(&u64, &Waiting)| it.node == node && !sent.contains(*id);
+                let jobs = {
+                    let all = waiting.wait_for(|all| all.iter().any(|it| is_new(&it))).await.ok()?;
+                    let new = all.iter().filter(is_new).map(|(id, _)| *id).collect();
                     sent = all.keys().copied().collect();
                     new
                 };
-                Some((pb::SubscriptionsMessage { store_jobs, ..Default::default() }, (jobs, sent)))
+                Some((pb::SubscriptionsMessage { jobs, ..Default::default() }, (waiting, sent)))
             },
         )
     }

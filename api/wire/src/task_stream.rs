@@ -14,8 +14,6 @@ use tonic::{Status, Streaming};
 use crate::pb::task_streams_client::TaskStreamsClient;
 use crate::{UserChannel, pb, to_status};
 
-/// The `StoreJob::kind` that offers a stream to a node. The released enum cannot gain a value.
-pub const JOB_KIND: i32 = 100;
 /// The most input in one message.
 pub const INPUT_BYTES_MAX: usize = 256 << 10;
 /// How often the leader is told that the user is still there. It waits six times as long.

@@ -8,13 +8,13 @@ use skep_backup::volume::{SaveReplaced, SeparateVolumes};
 use skep_backup::{Location, PublicKey, Target, VolumeIntent};
 use skep_manager_core::backup::{self, BackupSettings};
 use skep_manager_core::{View, volume_moves};
-use skep_wire::{from_status, pb, to_status};
+use skep_wire::{from_status, pb, to_status, Job};
 use tonic::{Request, Status, Streaming};
 
 use super::Control;
 use crate::continuous_backup::{Backups, check_managers, disabled, open_target};
 use crate::response::{Messages, RpcResult, answer};
-use crate::store_jobs::{Job, StoreJobs};
+use crate::store_jobs::{StoreJobs};
 
 /// The names in one message of a listing: 1 MB at most.
 const NAMES_PER_MESSAGE: usize = 1000;

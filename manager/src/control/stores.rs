@@ -17,14 +17,14 @@ use skep_manager_core::replication::{
 use skep_manager_core::{Removal, Retirement, StoreCopy, StoreName, View, sole_data_warnings};
 use skep_wire::pb::store_broker_server::StoreBrokerServer;
 use skep_wire::pb::store_job_reply::Reply;
-use skep_wire::{STORE_DATA_BYTES_MAX, pb, to_status};
+use skep_wire::{STORE_DATA_BYTES_MAX, pb, to_status, Job};
 use tokio::sync::mpsc;
 use tonic::{Request, Status, Streaming};
 
 use super::Control;
 use crate::logs::node;
 use crate::response::{Messages, RpcResult, answer};
-use crate::store_jobs::{Job, RunningJob, StoreJobs};
+use crate::store_jobs::{RunningJob, StoreJobs};
 
 /// Serves users and nodes. Cheap to copy.
 #[derive(Clone)]

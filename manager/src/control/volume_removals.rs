@@ -2,13 +2,12 @@
 
 use skep_api::{Error, ErrorKind, Pruning, Result};
 use skep_manager_core::{Removal, Resource};
-use skep_wire::pb;
+use skep_wire::{pb, Job};
 use tonic::Request;
 
 use super::continuous_backup::BackupService;
 use crate::dispatcher::peer;
 use crate::response::{RpcResult, answer};
-use crate::store_jobs::Job;
 
 impl BackupService {
     async fn check_removal(&self, request: Request<pb::CheckVolumeRemovalRequest>) -> Result<()> {

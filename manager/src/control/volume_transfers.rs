@@ -12,14 +12,13 @@ use skep_manager_core::View;
 use skep_manager_core::volume_moves::{
     self, Check, LARGE_COPIES_MAX, Load, Outcome, SHARED_BYTES_MAX, Transfer,
 };
-use skep_wire::pb;
+use skep_wire::{pb, Job};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::continuous_backup::BackupService;
-use crate::store_jobs::Job;
 
 /// The trials and small copies that run at once. They do not wait for large copies.
 const SMALL_TRANSFERS_MAX: usize = 8;

@@ -2,6 +2,7 @@
 
 mod codec;
 mod mesh_ping;
+mod node_job;
 mod packed;
 mod redact;
 mod request_limits;

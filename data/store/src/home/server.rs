@@ -53,9 +53,9 @@ impl Home {
         session: &mut Session,
         stream: &mut impl Stream,
     ) -> io::Result<()> {
-        let (request, options) = read_request(stream, session).await?;
+        let (request, accepts_extensions) = read_request(stream, session).await?;
         let call = async { self.call_unless_moving(id, session, request?).await };
-        let outcome = Box::pin(run_for_caller(call, stream, options.accepts_extensions)).await?;
+        let outcome = Box::pin(run_for_caller(call, stream, accepts_extensions)).await?;
         let in_transaction = session.in_transaction();
         let response = Response { in_transaction, ..to_wire(outcome) };
         write_response(stream, response, session.state).await

@@ -10,7 +10,6 @@
 
 pub(crate) mod commands;
 mod full;
-mod job;
 mod report;
 mod runner;
 mod server;
@@ -76,6 +75,11 @@ impl NodeStores {
             home,
             replicas,
         })
+    }
+
+    /// The node that has these stores.
+    pub fn node(&self) -> Id<Node> {
+        self.node
     }
 
     /// Follows the managers' plan for backups. `None` disables them.

@@ -3,16 +3,14 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt, stream};
 use skep_api::{Id, StoreHome, StoreRecord, TenantGrant};
 use skep_runtime::StoreResult;
 use skep_wire::pb::store_job_reply::Reply;
-use skep_wire::{STORE_DATA_BYTES_MAX, pb};
+use skep_wire::{Job, pb};
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
 
 use super::NodeStores;
-use super::job::Job;
 use crate::backup::{check_volumes, move_volume, restore_volume};
 use crate::call::conditions::explain_job;
 use crate::call::failed;
@@ -21,41 +19,21 @@ use crate::transfer::streams::JobStreams;
 use crate::transfer::{send_and_fence, send_round};
 
 impl NodeStores {
-    /// Runs a job, if the leader still waits for it.
-    pub async fn run_job(self: Arc<Self>, offer: pb::StoreJob) {
-        self.run_boxed(offer).await;
-    }
-
+    /// Runs the job that the leader has numbered `id`, and returns its last reply.
+    ///
     /// Boxed, or the worker would compile every job again.
-    fn run_boxed(self: Arc<Self>, offer: pb::StoreJob) -> BoxFuture<'static, ()> {
-        Box::pin(self.run_offer(offer))
-    }
-
-    async fn run_offer(self: Arc<Self>, offer: pb::StoreJob) {
-        let (replies, queued) = mpsc::channel(1);
-        let sent = stream::iter([Reply::Job(offer.id)]).chain(ReceiverStream::new(queued));
-        let sent = sent.map(|reply| pb::StoreJobReply { reply: Some(reply) });
-        // A job adds a few fields to a user's request.
-        let mut leader = self.managers.clone().max_decoding_message_size(2 * STORE_DATA_BYTES_MAX);
-        let mut upload = match leader.run_job(sent).await {
-            Ok(upload) => upload.into_inner(),
-            Err(status) => return tracing::debug!(%status, "a store job was withdrawn"),
-        };
-        let run = async {
-            let mut streams = JobStreams { id: offer.id, upload: &mut upload, replies: &replies };
-            let job = match Job::from_offer(&offer)? {
-                Some(job) => job,
-                None => Job::from_chunk(self.node, &streams.receive().await?.data)?,
-            };
-            Box::pin(self.run(job, &mut streams)).await
-        };
-        let outcome = explain_job(self.home.conditions.get(), Box::pin(run)).await;
-        let last = outcome.map_or_else(|error| Reply::Error(error.to_string()), Reply::Done);
-        if replies.send(last).await.is_ok() {
-            drop(replies);
-            // Dropping the call earlier could discard the last reply.
-            while let Ok(Some(_)) = upload.message().await {}
-        }
+    pub fn run_job<'a>(
+        &'a self,
+        (id, job): (u64, Job),
+        upload: &'a mut Streaming<pb::StoreChunk>,
+        replies: &'a mpsc::Sender<Reply>,
+    ) -> BoxFuture<'a, Reply> {
+        Box::pin(async move {
+            let mut streams = JobStreams { id, upload, replies };
+            let run = Box::pin(self.run(job, &mut streams));
+            let outcome = explain_job(self.home.conditions.get(), run).await;
+            outcome.map_or_else(|error| Reply::Error(error.to_string()), Reply::Done)
+        })
     }
 
     async fn run(&self, job: Job, streams: &mut JobStreams<'_>) -> StoreResult<pb::StoreUsage> {
@@ -64,11 +42,7 @@ impl NodeStores {
             |grant: &Option<TenantGrant>| grant.as_ref().map(|it| home.tenant(it)).transpose();
         let owner = |grant: Option<TenantGrant>| grant.map(|it| it.id).unwrap_or_default();
         match job {
-            Job::Create(id, grant) => {
-                // A node that cannot run the tenant must not become the store's home.
-                runtime(&grant)?;
-                catalog.keep(home.create(id).await?, id, owner(grant)).await
-            }
+            Job::Create(id) => catalog.keep(home.create(id).await?, id, String::new()).await,
             Job::Measure(id, grant) => {
                 let tenant = runtime(&grant)?;
                 return self.with_files(id, |home| home.measure(id, tenant)).await;
@@ -104,7 +78,7 @@ impl NodeStores {
                 let loaded = Box::pin(replicas.load_store(id, home, tenant)).await;
                 catalog.delete(id).await.and(loaded)
             }
-            Job::FindCopy => Box::pin(replicas.find_copy(streams)).await,
+            Job::FindGroupCopy => Box::pin(replicas.find_copy(streams)).await,
             Job::Access(store, access) => Box::pin(self.access_store(store, access, streams)).await,
             Job::MoveVolume(job) => {
                 let moved = move_volume(&self.backups, self.volumes.clone(), job, streams);
@@ -118,6 +92,7 @@ impl NodeStores {
                     .await
                     .map_err(failed)
             }
+            Job::TaskStream(_) => Err(failed("a task's stream is not a job for the stores")),
         }?;
         Ok(pb::StoreUsage::default())
     }

@@ -84,7 +84,7 @@ impl Replicas {
 
     /// Checks and describes this node's copy, from which a recovery could start.
     pub(crate) async fn find_copy(&self, streams: &mut JobStreams<'_>) -> StoreResult<()> {
-        let mut age = pb::GroupCopyAge { seconds: self.copy_age().await, damaged_position: 0 };
+        let (age_secs, mut damaged_position) = (self.copy_age().await, 0);
         let _turn = self.directory_turn.lock().await;
         let found = Box::pin(self.survivor()).await.map_err(failed)?;
         let Some((owner, mut position, machine)) = found else { return Ok(()) };
@@ -117,11 +117,11 @@ impl Replicas {
         };
         if let Err(error) = checked {
             tracing::warn!(%error, "this node's copy is the last choice for a recovery");
-            age.damaged_position = std::mem::take(&mut position);
+            damaged_position = std::mem::take(&mut position);
         }
         let leads = self.serving_term(owner.group).is_some();
-        streams.send(pb::GroupCopy { group: owner.group.to_string(), position, leads }).await?;
-        streams.send(age).await
+        let group = owner.group.to_string();
+        streams.send(pb::GroupCopy { group, position, leads, age_secs, damaged_position }).await
     }
 
     /// The seconds since this node's copy last changed, by this node's clock alone.

@@ -200,7 +200,7 @@ impl Replicas {
                     // The transaction of a partitioned node holds up all other writers.
                     () = async { path.until_lost().await }, if was_in_transaction => return,
                 };
-                let Ok((request, options)) = next else { return };
+                let Ok((request, accepts_extensions)) = next else { return };
                 let is_granted = is_granted(&self.table.borrow());
                 let call = async {
                     match request {
@@ -210,7 +210,7 @@ impl Replicas {
                     }
                 };
                 let outcome =
-                    Box::pin(run_for_caller(call, &mut stream, options.accepts_extensions)).await;
+                    Box::pin(run_for_caller(call, &mut stream, accepts_extensions)).await;
                 let Ok(outcome) = outcome else { return };
                 let is_served = matches!(outcome, Outcome::Served(..));
                 let response = outcome.into_wire(was_in_transaction);

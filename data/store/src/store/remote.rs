@@ -39,29 +39,9 @@ pub(crate) const REFUSED: i64 = 1;
 pub(crate) const LOST: i64 = 2;
 const MOVING: i64 = 3;
 
-/// Further fields of a request or a response.
-#[derive(Clone, Message)]
-pub(crate) struct Options {
-    /// Whether the caller understands [`EXTENSION`].
-    #[prost(bool, tag = "1000")]
-    pub(crate) accepts_extensions: bool,
-    /// That of the guest's connection before the request, or after the response.
-    #[prost(message, optional, tag = "1001")]
-    state: Option<SessionState>,
-    /// A node of 0.7.0 sends a statement that needs `state` here, instead of in the request.
-    #[prost(message, optional, tag = "1002")]
-    dependent: Option<pb::SqlStatement>,
-}
-
 /// The caller's end of a session on another node.
 pub(crate) struct RemoteSession {
     stream: Box<dyn Stream>,
-}
-
-impl Options {
-    pub(crate) fn with_state(state: SessionState) -> Self {
-        Self { accepts_extensions: true, state: Some(state), dependent: None }
-    }
 }
 
 impl RemoteSession {
@@ -75,29 +55,24 @@ impl RemoteSession {
         request: Request,
         state: &mut SessionState,
     ) -> io::Result<Response> {
-        let options = Options::with_state(*state);
-        let (response, reported) = exchange(&mut self.stream, Some(request), options).await?;
-        *state = reported.unwrap_or(*state);
-        Ok(response)
+        exchange(&mut self.stream, request, state).await
     }
 }
 
-/// The next request, if it is within the limits. Gives `session` the state that comes with it.
+/// The next request, if it is within the limits, and whether its caller accepts an [`EXTENSION`].
+/// Gives `session` the state that comes with it.
 pub(crate) async fn read_request(
     stream: &mut impl Stream,
     session: &mut Session,
-) -> io::Result<(StoreResult<Request>, Options)> {
-    let len = stream.read_u32().await?;
-    let frame = read_frame(stream, len).await?;
-    let pb::StoreRequest { request } = Message::decode(&frame[..])?;
-    let mut options = Options::decode(&frame[..])?;
-    session.state = options.state.unwrap_or(session.state);
-    let request = request.or(options.dependent.take().map(Request::Sql));
+) -> io::Result<(StoreResult<Request>, bool)> {
+    let pb::StoreRequest { request, accepts_extensions, state, dependent } = read(stream).await?;
+    session.state = state.map_or(session.state, Into::into);
+    let request = request.or(dependent.map(Request::Sql));
     let request = request.ok_or_else(|| failed(UNKNOWN_REQUEST)).and_then(|request| {
         check_limits(&request)?;
         Ok(request)
     });
-    Ok((request, options))
+    Ok((request, accepts_extensions))
 }
 
 /// Responds to a request that has left `state`.
@@ -106,8 +81,7 @@ pub(crate) async fn write_response(
     response: Response,
     state: SessionState,
 ) -> io::Result<()> {
-    let fields = Options { state: Some(state), ..Options::default() }.encode_to_vec();
-    write_with(stream, response, &fields).await
+    write(stream, Response { state: Some(state.into()), ..response }).await
 }
 
 /// Runs a call within its time limit, and tells the caller about extensions of that.
@@ -130,21 +104,26 @@ pub(crate) async fn run_for_caller<T>(
     }
 }
 
-/// Sends a request, and reads its response and the state that it has left.
+/// Sends a request, reads its response, and updates `state`.
 pub(crate) async fn exchange(
     stream: &mut impl Stream,
-    request: Option<Request>,
-    options: Options,
-) -> io::Result<(Response, Option<SessionState>)> {
+    request: Request,
+    state: &mut SessionState,
+) -> io::Result<Response> {
+    let (request, sent) = (Some(request), Some((*state).into()));
+    let request =
+        pb::StoreRequest { request, accepts_extensions: true, state: sent, dependent: None };
     // A home node that refuses does not read the request, but still responds.
-    let _ = write_with(stream, pb::StoreRequest { request }, &options.encode_to_vec()).await;
+    let _ = write(stream, request).await;
     let frame = loop {
         match stream.read_u32().await? {
             EXTENSION => time_limit::extend(),
             len => break read_frame(stream, len).await?,
         }
     };
-    Ok((Response::decode(&frame[..])?, Options::decode(&frame[..])?.state))
+    let mut response = Response::decode(&frame[..])?;
+    *state = response.state.take().map_or(*state, Into::into);
+    Ok(response)
 }
 
 pub(crate) fn from_wire(mut response: Response) -> StoreResult<Response> {
@@ -169,20 +148,10 @@ pub(crate) fn to_wire(outcome: StoreResult<Response>) -> Response {
 }
 
 pub(crate) async fn write(stream: &mut impl Stream, message: impl Message) -> io::Result<()> {
-    write_with(stream, message, &[]).await
-}
-
-/// Writes a message with further encoded fields.
-async fn write_with(
-    stream: &mut impl Stream,
-    message: impl Message,
-    fields: &[u8],
-) -> io::Result<()> {
-    let len = message.encoded_len() + fields.len();
+    let len = message.encoded_len();
     let mut frame = Vec::with_capacity(size_of::<u32>() + len);
     frame.extend((len as u32).to_be_bytes());
     message.encode(&mut frame)?;
-    frame.extend_from_slice(fields);
     drop(message);
     stream.write_all(&frame).await?;
     stream.flush().await

@@ -14,7 +14,7 @@ use skep_wal::StoreFile;
 use skep_wire::pb;
 
 use super::Entry;
-use super::remote::{Options, exchange, from_wire, read, write};
+use super::remote::{exchange, from_wire, read, write};
 use super::sql::Session;
 use crate::call::{Request, Response, failed};
 use crate::sqlite::checkpoints::{Copied, Setting};
@@ -88,9 +88,7 @@ pub(crate) async fn call(
     };
     // The settings are read after connecting, so that `hold_checkpoints` cannot miss the process.
     announce(&mut pipe, &Purpose::Call(Settings::of(store), limits)).await?;
-    let options = Options::with_state(session.state);
-    let (response, state) = exchange(&mut pipe, Some(request), options).await.map_err(ended)?;
-    session.state = state.unwrap_or(session.state);
+    let response = exchange(&mut pipe, request, &mut session.state).await.map_err(ended)?;
     session.pipe = Some(pipe);
     session.in_transaction = response.in_transaction;
     from_wire(response)

@@ -72,10 +72,7 @@ impl Client {
     }
 
     async fn call(&mut self, request: Request) -> StoreResult<Response> {
-        let options = remote::Options::with_state(self.1);
-        let (response, state) =
-            remote::exchange(&mut self.0, Some(request), options).await.map_err(failed)?;
-        self.1 = state.unwrap_or(self.1);
+        let response = remote::exchange(&mut self.0, request, &mut self.1).await.map_err(failed)?;
         remote::from_wire(response)
     }
 

@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use super::remote::{Options, RemoteSession};
+use super::remote::RemoteSession;
 use super::sql::{STATE_LOST, SessionState};
 use super::*;
 
@@ -78,7 +78,9 @@ async fn the_state_keeps_its_format() {
     let mut client = Client::new(&home, NODE);
     client.sql("PRAGMA foreign_keys = 0; CREATE TEMP TABLE x (a); INSERT INTO x VALUES (0)").await;
     let expected = [0xc0, 0x3e, 1, 0xca, 0x3e, 12, 10, 6, 8, 2, 16, 1, 24, 1, 16, 4, 24, 1];
-    assert_eq!(Options::with_state(client.1).encode_to_vec(), expected);
+    let state = Some(client.1.into());
+    let request = pb::StoreRequest { accepts_extensions: true, state, ..Default::default() };
+    assert_eq!(request.encode_to_vec(), expected);
 }
 
 #[tokio::test]

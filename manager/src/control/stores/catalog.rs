@@ -3,12 +3,12 @@
 use futures_util::StreamExt;
 use skep_api::{Error, ErrorKind, Result, StoreHome, StoreRecord};
 use skep_manager_core::{StoreCopy, StoreName};
-use skep_wire::{pb, to_status};
+use skep_wire::{pb, to_status, Job};
 use tonic::Request;
 
 use super::{StoreService, chunks, home, info, ready_node};
 use crate::response::{Messages, RpcResult, answer};
-use crate::store_jobs::{Job, RunningJob};
+use crate::store_jobs::{RunningJob};
 
 #[skep_async_impl::async_impl]
 impl pb::store_catalog_server::StoreCatalog for StoreService {
@@ -64,7 +64,7 @@ impl StoreService {
         successor: Option<StoreRecord>,
     ) -> Result<RunningJob> {
         ready_node(&self.control.view(), record)?;
-        self.start(record, Job::Send { from: record, successor }).await
+        self.start(record, Job::Send { store: record, successor }).await
     }
 
     async fn move_named(&self, request: pb::PlaceStoreRequest) -> Result<pb::StoreInfo> {

@@ -8,11 +8,10 @@ use prost::Message;
 use skep_api::{CollectMap, Id, Node, NodeState, StoreHome, StoreRecord};
 use skep_manager_core::replication::job_node;
 use skep_manager_core::{StoreCopy, StoreName, View};
-use skep_wire::pb;
+use skep_wire::{pb, Job};
 use skep_wire::pb::store_details::State;
 
 use super::{StoreService, home, info};
-use crate::store_jobs::Job;
 
 /// How long a node may take to list its directories before it counts as silent.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -10,14 +10,14 @@ use skep_api::{Error, ErrorKind, Id, Node, Quota, Result, StoreHome, StoreRecord
 use skep_data_core::placement::{Source, Step};
 use skep_manager_core::replication::job_node;
 use skep_manager_core::{StoreName, StorePlan, View};
-use skep_wire::{from_status, pb};
+use skep_wire::{from_status, pb, Job};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Status, Streaming};
 
 use super::reports::decode;
 use super::{StoreService, home, info};
-use crate::store_jobs::{Job, RunningJob};
+use crate::store_jobs::{RunningJob};
 
 /// How long a store's first use waits for the nodes' reports after a restore: half of a call's time.
 const REPORTS_WAIT: Duration = Duration::from_secs(5);
@@ -253,7 +253,7 @@ impl Run<'_> {
         let host = home(&self.service.control.view(), to).0;
         let quota = self.tenant.as_ref().map_or(u64::MAX, |tenant| tenant.disk_bytes);
         let bytes_max = quota.saturating_sub(self.used_bytes);
-        let job = Job::Receive { to, bytes_max, tenant: self.tenant_id() };
+        let job = Job::Receive { store: to, bytes_max, tenant: self.tenant_id() };
         let target = self.service.start(to, job).await.map_err(|_| not_ready(&host))?;
         let source = self.sender.insert(self.service.send_pages(from, Some(to)).await?);
         let upload = target.upload.clone();

@@ -10,7 +10,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use prost::Message;
 use skep_api::{Error, ErrorKind, Id, Node, NodeState, Result, StoreHome, StoreRecord};
 use skep_manager_core::{StoreName, View, replication};
-use skep_wire::{pb, to_status, with_warnings};
+use skep_wire::{pb, to_status, with_warnings, Job};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
@@ -19,7 +19,6 @@ use tonic::{Request, Response};
 use super::StoreService;
 use crate::logs::node;
 use crate::response::{RpcResult, answer};
-use crate::store_jobs::Job;
 
 /// The least time between two looks at the state, each of which reads all services.
 const LOOK_PERIOD: Duration = Duration::from_millis(100);
@@ -260,11 +259,11 @@ impl pb::store_group_reports_server::StoreGroupReports for StoreService {
 }
 
 fn decode_copy(node: Id<Node>, reply: &[u8]) -> Option<replication::Survivor> {
-    let (copy, age) = (pb::GroupCopy::decode(reply).ok()?, pb::GroupCopyAge::decode(reply).ok()?);
-    let position = copy.position.max(age.damaged_position);
+    let copy = pb::GroupCopy::decode(reply).ok()?;
+    let position = copy.position.max(copy.damaged_position);
     let mut survivor =
         replication::Survivor::new(node, copy.group.parse().ok()?, position, copy.leads);
-    survivor.age = (age.seconds > 0).then_some(Duration::from_secs(age.seconds));
+    survivor.age = (copy.age_secs > 0).then_some(Duration::from_secs(copy.age_secs));
     survivor.is_intact = copy.position > 0;
     Some(survivor)
 }

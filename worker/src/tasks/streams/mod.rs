@@ -10,18 +10,16 @@ mod terminal;
 use std::future::{pending, poll_fn};
 use std::sync::Arc;
 
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt};
 use prost::Message;
 use skep_api::{Error, Id, Task};
 use skep_runtime::{
     ChildRequest, Console, Outcome, OutputStream, PIPE_BUFFER_MAX, Pipe, PipeWriter,
 };
 use skep_wire::pb;
-use skep_wire::pb::store_broker_client::StoreBrokerClient;
 use skep_wire::pb::store_job_reply::Reply;
 use tokio::sync::{Notify, mpsc};
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
+use tonic::Streaming;
 
 use self::terminal::Terminal;
 use super::attachment::Streams;
@@ -52,15 +50,13 @@ impl TaskStreams {
         Self { engine, present: present.clone(), fabric: fabric.clone(), is_off }
     }
 
-    /// Serves the stream that the leader has offered as `job`, if its user still waits.
-    pub(crate) async fn serve(self, managers: Channel, job: u64) {
-        let (replies, queued) = mpsc::channel(1);
-        let sent = stream::iter([Reply::Job(job)]).chain(ReceiverStream::new(queued));
-        let sent = sent.map(|reply| pb::StoreJobReply { reply: Some(reply) });
-        let Ok(call) = StoreBrokerClient::new(managers).run_job(sent).await else { return };
-        let mut chunks = call.into_inner();
-        let Ok(Some(first)) = chunks.message().await else { return };
-        let Ok(start) = pb::TaskStreamStart::decode(&first.data[..]) else { return };
+    /// Serves a stream, whose input arrives in `chunks`.
+    pub(crate) async fn serve(
+        self,
+        start: pb::TaskStreamStart,
+        chunks: Streaming<pb::StoreChunk>,
+        replies: mpsc::Sender<Reply>,
+    ) {
         let received = chunks.map(|chunk| pb::TaskInput::decode(&chunk.ok()?.data[..]).ok()?.input);
         let streams = Streams::new([false; 3]);
         let session = async {

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, StreamExt, stream};
 use skep_api::PeerNode;
 use skep_api::profile::{BATCH_PERIOD, PROFILE_TIME_MAX};
 use skep_store::NodeStores;
 use skep_wire::pb::log_broker_client::LogBrokerClient;
-use skep_wire::{LOG_REFUSAL_KEY, LogSource, from_status, pb};
+use skep_wire::pb::store_broker_client::StoreBrokerClient;
+use skep_wire::pb::store_job_reply::Reply;
+use skep_wire::{LOG_REFUSAL_KEY, LogSource, from_status, pb, Job, STORE_DATA_BYTES_MAX};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
@@ -57,6 +59,31 @@ impl Sources {
     }
 }
 
+/// Runs a job, if the leader still waits for it.
+async fn run_job(sources: Sources, channel: Channel, id: u64) {
+    let (replies, queued) = mpsc::channel(1);
+    let sent = stream::iter([Reply::Job(id)]).chain(ReceiverStream::new(queued));
+    let sent = sent.map(|reply| pb::StoreJobReply { reply: Some(reply) });
+    // A job adds a few fields to a user's request.
+    let mut leader =
+        StoreBrokerClient::new(channel).max_decoding_message_size(2 * STORE_DATA_BYTES_MAX);
+    let mut chunks = match leader.run_job(sent).await {
+        Ok(chunks) => chunks.into_inner(),
+        Err(status) => return tracing::debug!(%status, "a job was withdrawn"),
+    };
+    let Ok(Some(first)) = chunks.message().await else { return };
+    let last = match Job::decode(sources.stores.node(), &first.data) {
+        Ok(Job::TaskStream(start)) => return sources.streams.serve(start, chunks, replies).await,
+        Ok(job) => sources.stores.run_job((id, job), &mut chunks, &replies).await,
+        Err(error) => Reply::Error(error.message),
+    };
+    if replies.send(last).await.is_ok() {
+        drop(replies);
+        // Dropping the call earlier could discard the last reply.
+        while let Ok(Some(_)) = chunks.message().await {}
+    }
+}
+
 /// Serves managers' requests, for as long as it is polled.
 pub(crate) async fn serve(sources: &Sources, channel: Channel) -> Result<Infallible, Status> {
     let mut broker = LogBrokerClient::new(channel.clone());
@@ -70,14 +97,8 @@ pub(crate) async fn serve(sources: &Sources, channel: Channel) -> Result<Infalli
     let mut readings: BTreeMap<u64, AbortOnDropHandle<()>> = BTreeMap::new();
     while let Some(message) = wanted.message().await? {
         readings.retain(|id, reading| !message.end.contains(id) && !reading.is_finished());
-        for job in message.store_jobs {
-            if job.kind == skep_wire::task_stream::JOB_KIND {
-                tokio::spawn(skep_api::boxed(
-                    sources.streams.clone().serve(channel.clone(), job.id),
-                ));
-            } else {
-                tokio::spawn(skep_api::boxed(sources.stores.clone().run_job(job)));
-            }
+        for id in message.jobs {
+            tokio::spawn(skep_api::boxed(run_job(sources.clone(), channel.clone(), id)));
         }
         for pb::Subscription { id, request } in message.begin {
             if readings.len() >= READINGS_MAX {

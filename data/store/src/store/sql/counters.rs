@@ -12,13 +12,10 @@ use skep_runtime::SqlState;
 
 use crate::sqlite::confine::Confinement;
 
-#[derive(Clone, Copy, prost::Message)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Counters {
-    #[prost(sint64, tag = "1")]
     pub(crate) row_id: i64,
-    #[prost(uint64, tag = "2")]
     pub(crate) changes: u64,
-    #[prost(uint64, tag = "3")]
     pub(super) total_changes: u64,
 }
 

@@ -8,7 +8,7 @@
 //! | counters or pragmas | they are restored |
 //! | a temporary object or an attached database, or has read `data_version` | every call fails |
 
-use prost::Message;
+use skep_wire::{pb};
 use rusqlite::Connection;
 
 use super::counters::Counters;
@@ -31,16 +31,29 @@ const PRAGMAS: [(&str, bool); 8] = [
 /// The bit of `defer_foreign_keys`, which SQLite clears at the end of each transaction.
 const DEFERS: u32 = 1;
 
-#[derive(Clone, Copy, Message)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct SessionState {
-    #[prost(message, required, tag = "1")]
     pub(crate) counters: Counters,
     /// A bit for each of [`PRAGMAS`] that differs from its default.
-    #[prost(uint32, tag = "2")]
     pragmas: u32,
     /// Whether it has anything that a new session cannot restore.
-    #[prost(bool, tag = "3")]
     pub(super) is_pinned: bool,
+}
+
+impl From<SessionState> for pb::SqlSessionState {
+    fn from(SessionState { counters, pragmas, is_pinned }: SessionState) -> Self {
+        let Counters { row_id, changes, total_changes } = counters;
+        let counters = Some(pb::sql_session_state::Counters { row_id, changes, total_changes });
+        Self { counters, pragmas, is_pinned }
+    }
+}
+
+impl From<pb::SqlSessionState> for SessionState {
+    fn from(pb::SqlSessionState { counters, pragmas, is_pinned }: pb::SqlSessionState) -> Self {
+        let pb::sql_session_state::Counters { row_id, changes, total_changes } =
+            counters.unwrap_or_default();
+        Self { counters: Counters { row_id, changes, total_changes }, pragmas, is_pinned }
+    }
 }
 
 impl SessionState {
