@@ -10,7 +10,6 @@ use futures_util::{StreamExt, stream};
 use skep_wire::pb::{self, ArchiveLocation};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
-use tonic::IntoRequest;
 use tonic::Streaming;
 
 use crate::client::Client;
@@ -23,20 +22,20 @@ const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_QUEUED_MAX: usize = 4;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
-/// Saves `location` as a tar file, or writes it to standard output for `-`.
+/// Saves an export as a tar file, or writes it to standard output for `-`.
 pub(crate) async fn export(
     client: &Client,
-    location: impl IntoRequest<ArchiveLocation>,
+    request: pb::ExportArchiveRequest,
     file: PathBuf,
 ) -> CliResult<()> {
     if file.as_os_str() != "-" {
-        return download(client, location, file, save).await;
+        return download(client, request, file, save).await;
     }
     if io::stdout().is_terminal() {
         return Err(CliError::new("refusing to write a tar archive to a terminal")
             .hint("name an output file or redirect standard output"));
     }
-    download(client, location, file, |archive, _| {
+    download(client, request, file, |archive, _| {
         io::copy(archive, &mut io::stdout().lock())?;
         output_file::sync_stdout()
     })
@@ -49,7 +48,8 @@ pub(crate) async fn export_directory(
     location: ArchiveLocation,
     directory: PathBuf,
 ) -> CliResult<()> {
-    download(client, location, directory, local::unpack).await
+    let request = pb::ExportArchiveRequest { location: Some(location), ..Default::default() };
+    download(client, request, directory, local::unpack).await
 }
 
 /// Extracts a tar file, or standard input for `-`, into `location`. It may be gzip-compressed.
@@ -100,11 +100,11 @@ fn save(archive: &mut dyn Read, file: &Path) -> io::Result<()> {
 
 async fn download(
     client: &Client,
-    location: impl IntoRequest<ArchiveLocation>,
+    request: pb::ExportArchiveRequest,
     path: PathBuf,
     consume: fn(&mut dyn Read, &Path) -> io::Result<()>,
 ) -> CliResult<()> {
-    let stream = client.archives().export(location).await?.into_inner();
+    let stream = client.archives().export(request).await?.into_inner();
     let mut reader =
         Download { stream, chunk: Cursor::default(), failure: None, tokio: Handle::current() };
     let work =

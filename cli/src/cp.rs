@@ -7,7 +7,6 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use futures_util::StreamExt;
-use skep_api::{MarkedEnd, Records};
 use skep_wire::pb;
 
 use crate::archive::{self, local};
@@ -71,9 +70,6 @@ async fn put(client: &Client, file: &str, task: &str, path: &str) -> CliResult<(
         false => path.to_owned(),
     };
     let first = pb::PutFileRequest { task, path, data: Vec::new() };
-    let (mut metadata, mut records) = (tonic::metadata::MetadataMap::new(), Records::default());
-    records.put(&MarkedEnd::default());
-    skep_wire::attach_records(&mut metadata, &records)?;
     let (mut node, file) = (client.node(), file.to_owned());
     let named = move |error: io::Error| {
         io::Error::new(error.kind(), format!("read {file}: {}", flags::os_text(&error)))
@@ -82,9 +78,7 @@ async fn put(client: &Client, file: &str, task: &str, path: &str) -> CliResult<(
         move |output| io::copy(&mut source, output).map(drop).map_err(named),
         |pieces| async move {
             let rest = pieces.map(|data| pb::PutFileRequest { data, ..Default::default() });
-            let mut request = tonic::Request::new(futures_util::stream::iter([first]).chain(rest));
-            *request.metadata_mut() = metadata;
-            node.put_file(request).await
+            node.put_file(futures_util::stream::iter([first]).chain(rest)).await
         },
     );
     Box::pin(sent).await.map(drop)

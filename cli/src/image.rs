@@ -5,7 +5,7 @@ use std::path::Path;
 
 use futures_util::{Stream, StreamExt};
 use skep_api::{Bytes, Reference, SecretBytes, Time};
-use skep_images::{FilesSource, ImageInterpreters, pack_files};
+use skep_images::{FilesSource, pack_files};
 use skep_wire::pb;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -227,13 +227,11 @@ async fn follow(
 async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
     let references = filter::pairs(&args.filters, &["reference"])?;
     let references = references.into_iter().map(|(_, value)| value.to_owned()).collect();
-    let images = client.node().list_images(pb::ListImagesRequest { references }).await?;
-    let records = skep_wire::records_of(images.metadata()).unwrap_or_default();
-    let interpreters: Option<ImageInterpreters> = records.get().unwrap_or_default();
+    let listed = client.node().list_images(pb::ListImagesRequest { references }).await?;
+    let pb::ListImagesResponse { images, interpreters } = listed.into_inner();
     let mut rows = Vec::new();
-    for image in images.into_inner().images {
-        let interpreter =
-            interpreters.as_ref().map_or(Some("unknown"), |known| known.of(&image.component));
+    for image in images {
+        let interpreter = interpreters.get(&image.component).map(String::as_str);
         let id = image.digest.trim_start_matches("sha256:").chars().take(12).collect::<String>();
         let names = if image.tags.is_empty() { vec![String::new()] } else { image.tags };
         for name in names {

@@ -202,12 +202,13 @@ async fn create(client: &Client, args: InviteCreate) -> CliResult<()> {
         address_rate: args.address_rate,
         api_host,
         api_ca,
+        upstreams: args.upstreams,
     };
     if let Some(path) = &args.starter {
         request.starter = Some(stack::starter::build(client, path, &request.name).await?);
     }
     let built = stack::starter::built_images(&request);
-    let created = send(client, request, args.upstreams).await;
+    let created = client.invitations().create_invitation(request).await;
     // After a lost response, the invitation may exist.
     if created.as_ref().is_err_and(|status| status.code() != tonic::Code::Unavailable) {
         for name in built {
@@ -224,19 +225,6 @@ async fn create(client: &Client, args: InviteCreate) -> CliResult<()> {
     let link = link(client, &created.web_ui_url, &token).await;
     out::note(&summary(&invitation));
     out::line(&link)
-}
-
-async fn send(
-    client: &Client,
-    request: pb::CreateInvitationRequest,
-    upstreams: Vec<String>,
-) -> Result<tonic::Response<pb::CreateInvitationResponse>, tonic::Status> {
-    if upstreams.is_empty() {
-        return client.invitations().create_invitation(request).await;
-    }
-    let mut lending = pb::CreateLendingInvitationRequest::default();
-    (lending.invitation, lending.upstreams) = (Some(request), upstreams);
-    client.loans().create_lending_invitation(lending).await
 }
 
 async fn usage(client: &Client, name: String) -> CliResult<()> {

@@ -130,7 +130,8 @@ async fn rm(client: &Client, force: bool, names: &[String]) -> CliResult<()> {
     let mut errors = Errors::default();
     for name in names {
         crate::losses::warn_of_dependents(client, pb::ResourceKind::Network, name).await;
-        match client.control().remove_network(pb::ByName { name: name.clone() }).await {
+        let request = pb::RemoveNetworkRequest { name: name.clone(), is_prune: false };
+        match client.control().remove_network(request).await {
             Ok(_) => out::line(name)?,
             Err(status) if force && status.code() == tonic::Code::NotFound => {}
             Err(status) => errors.push(status.into()),

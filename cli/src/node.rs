@@ -102,7 +102,7 @@ async fn write(client: &Client, node: &Node, spec: &NodeSpec) -> CliResult<()> {
     };
     let is_demotion = (node.spec.role, spec.role) == (NodeRole::Manager, NodeRole::Worker);
     let is_own = is_demotion && queries::own_node_id(client).await? == request.id;
-    out::warnings(&client.control().update_node(request).await?);
+    out::warnings(&client.control().update_node(request).await?.get_ref().warnings);
     if is_demotion { Box::pin(left_raft(client, node, is_own)).await } else { Ok(()) }
 }
 
@@ -177,7 +177,7 @@ async fn rm(client: &Client, force: bool, names: &[String]) -> CliResult<()> {
         let id = if name == "self" { queries::own_node_id(client).await? } else { name.clone() };
         match client.control().remove_node(pb::RemoveNodeRequest { id, force }).await {
             Ok(removed) => {
-                out::warnings(&removed);
+                out::warnings(&removed.get_ref().warnings);
                 out::line(name)?;
             }
             Err(status) => errors.push(status.into()),

@@ -47,11 +47,8 @@ pub(crate) async fn run(client: &Client, verb: args::Volume) -> CliResult<()> {
                     "Warning: volume {name} is in use, so the archive may be inconsistent"
                 ));
             }
-            let mut request =
-                tonic::Request::new(pb::ArchiveLocation { volume: name, ..Default::default() });
-            if earlier {
-                skep_wire::add_record(request.metadata_mut(), &skep_api::AnyCopy::default())?;
-            }
+            let location = Some(pb::ArchiveLocation { volume: name, ..Default::default() });
+            let request = pb::ExportArchiveRequest { location, name: None, takes_any_copy: earlier };
             archive::export(client, request, output).await
         }
         args::Volume::Import { name, file } => {
@@ -71,9 +68,8 @@ pub(crate) async fn run(client: &Client, verb: args::Volume) -> CliResult<()> {
                 return Ok(());
             }
             let request = pb::PruneVolumesRequest { all, labels };
-            let pruned = client.node().prune_volumes(request).await?;
-            skep_wire::warnings_of(&pruned).iter().flat_map(|it| it.lines()).for_each(out::note);
-            let pruned = pruned.into_inner();
+            let pruned = client.node().prune_volumes(request).await?.into_inner();
+            pruned.warnings.iter().for_each(|line| out::note(line));
             system::print_names("Deleted Volumes:", &pruned.removed.into())?;
             out::line(&format!("Total reclaimed space: {}", Bytes(pruned.freed_bytes)))
         }

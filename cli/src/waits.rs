@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{MovingVolumes, Task, TaskState};
+use skep_api::{Task, TaskState, RunTotals};
 use skep_wire::pb;
 
 use crate::client::Client;
@@ -21,7 +21,7 @@ pub(crate) struct Waits {
     /// The runs of a scheduled job.
     pub(crate) schedule: Option<pb::ScheduleStatus>,
     /// The runs that its nodes have started themselves.
-    pub(crate) run_totals: Option<skep_api::RunTotals>,
+    pub(crate) run_totals: Option<RunTotals>,
     /// The nodes that are down and keep tasks of the service.
     pub(crate) disconnected_nodes: Vec<String>,
     /// Whether a task waits for volumes that are being copied.
@@ -56,18 +56,15 @@ impl Waits {
     async fn ask(&mut self, client: &Client, id: &str) -> CliResult<()> {
         let by_name = pb::ByName { name: id.to_owned() };
         let response = match client.control().explain(by_name).await {
-            Ok(response) => {
-                let records = skep_wire::records_of(response.metadata())?;
-                self.run_totals = records.get()?;
-                self.is_moving = records.get::<MovingVolumes>()?.is_some();
-                response.into_inner()
-            }
+            Ok(response) => response.into_inner(),
             // Removed meanwhile: then nothing waits.
             Err(status) if status.code() == tonic::Code::NotFound => {
                 return Ok(());
             }
             Err(status) => return Err(status.into()),
         };
+        self.run_totals = Some(RunTotals(response.run_totals)).filter(|it| !it.0.is_empty());
+        self.is_moving = response.moves_volumes;
         self.tasks.extend(response.tasks.into_iter().map(|task| (task.task, task.lines)));
         self.update.extend(response.update);
         self.egress = response.egress;

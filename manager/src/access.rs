@@ -118,7 +118,6 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.BackupCoverage/FollowBackup", &[User]),
     rule("/skep.v1.BackupCoverage/ReportCoverage", &[Manager, Worker]),
     rule("/skep.v1.BackupCoverage/CompareVolume", &[Manager, Worker]),
-    rule("/skep.v1.BackupCoverage/TuneBackups", &[User]),
     rule("/skep.v1.BackupLineage/DeclareOrigin", &[Manager, Worker]),
     rule("/skep.v1.BackupLineage/ReportFlaws", &[Manager, Worker]),
     rule("/skep.v1.BackupLineage/", &[User]),
@@ -181,7 +180,6 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
     (Operator, Scope::Swarm, "/skep.v1.Loans/", &["GetLoan"]),
     (Viewer, Scope::Stack, "/skep.v1.SharedImages/", &["ListSharedImages"]),
     (Viewer, Scope::Stack, "/skep.v1.StackExpiries/", &["ListStackExpiries"]),
-    (Operator, Scope::Stack, "/skep.v1.StackExpiries/", &["DeployExpiringStack"]),
     (Viewer, Scope::Stack, "/skep.v1.Problems/", &["ListProblems", "ListAcknowledgedProblems", "ListFailingServices"]),
     // An acknowledgement also hides a problem from administrators.
     (Operator, Scope::Swarm, "/skep.v1.Problems/", &["AcknowledgeProblem", "UnacknowledgeProblem"]),
@@ -199,7 +197,7 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
     (Operator, Scope::Stack, "/skep.v1.Rollouts/", &["PromoteRollout", "AbortRollout"]),
     (Viewer, Scope::Swarm, "/skep.v1.VolumeMoves/", &["ListVolumeMoves", "ListEarlierCopies"]),
     (Viewer, Scope::Swarm, "/skep.v1.Targets/", &["ListTargets"]),
-    (Operator, Scope::Swarm, "/skep.v1.Targets/", &["PinNode", "PinNodeTo", "UnpinNode", "UpdateNow"]),
+    (Operator, Scope::Swarm, "/skep.v1.Targets/", &["PinNode", "UnpinNode", "UpdateNow"]),
     // Other stack credentials can run the images of the daemon's logins, and so could read them.
     (Operator, Scope::Tenant, "/skep.v1.Sources/", &["GetSources", "SaveSources"]),
     (Operator, Scope::Tenant, "/skep.v1.Projects/", &[
@@ -235,7 +233,7 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
     // A task's files include its volumes, which an operator's services could mount too.
     (Operator, Scope::Tenant, "/skep.v1.NodeControl/", &["PutFile", "GetFile"]),
     (Operator, Scope::Tenant, "/skep.v1.Archives/", &["Stat", "Export", "Import"]),
-    (Operator, Scope::Tenant, "/skep.v1.ArchivePaths/", &["StatPath", "ExportPath"]),
+    (Operator, Scope::Tenant, "/skep.v1.ArchivePaths/", &["StatPath"]),
 ];
 
 /// All that a provisioner may call. The services limit it to its templates and their tenants.

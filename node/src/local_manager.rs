@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Router;
-use skep_api::{Caller, Digest, Error, ErrorKind, Id, Node, Pruning, Result, SecretBytes, Service};
+use skep_api::{Caller, Digest, Error, ErrorKind, Id, Node, Result, SecretBytes, Service};
 use skep_daemon::NodeConfig;
 use skep_daemon::plugin::{
     ImageRemoval, LocalManager, MemberContext, NodeAddresses, Page, Scope, Swarm,
@@ -139,11 +139,10 @@ impl LocalManager for Local {
         &self,
         caller: Caller,
         (request, node): (&pb::CheckVolumeRemovalRequest, Id<Node>),
-        pruning: Option<&Pruning>,
     ) -> Result<()> {
         let (view, scope) = (self.manager.view(), self.manager.rights_of(caller)?.1);
         let needs = view.needs(Resource::Volume { name: &request.name, node: Some(node) });
-        let checked = needs.check(Removal::of(pruning.is_some(), request.force));
+        let checked = needs.check(Removal::of(request.is_prune, request.force));
         checked.map_err(|error| match scope {
             Some(scope) => conceal_names(&view, &scope, error),
             None => error,

@@ -54,7 +54,8 @@ pub async fn leave(client: &Client, force: bool, nodes: &[String]) -> CliResult<
     if let Some(name) = nodes.first() {
         return Err(leave_takes_no_node(name));
     }
-    out::warnings(&client.node().leave_swarm(pb::LeaveSwarmRequest { force }).await?);
+    let left = client.node().leave_swarm(pb::LeaveSwarmRequest { force }).await?;
+    out::warnings(&left.get_ref().warnings);
     out::line("Node left the swarm.")?;
     out::note("Erased from this node: the Raft log, keys, certificates and secrets.");
     out::note("Kept: stores, volumes and images.");

@@ -31,9 +31,9 @@ pub fn note(text: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{}", escape::block(text));
 }
 
-/// Prints the warnings in a response's metadata.
-pub fn warnings<T>(response: &tonic::Response<T>) {
-    for warning in skep_wire::warnings_of(response) {
+/// Prints the warnings of a response.
+pub fn warnings(warnings: &[String]) {
+    for warning in warnings {
         note(&format!("WARNING: {warning}"));
     }
 }

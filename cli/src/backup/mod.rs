@@ -88,11 +88,6 @@ pub(crate) fn keygen(path: &Path) -> CliResult<()> {
 async fn enable(client: &Client, args: BackupEnable) -> CliResult<()> {
     // Checked here, so that a secret key that was given by mistake is not sent.
     let recipient = read_recipient(&args.recipient)?;
-    let tuning = pb::BackupTuning {
-        upload_period_secs: seconds("--upload-period", args.upload_period.as_deref())?,
-        tenant_budget: args.tenant_budget,
-    };
-    status::check_tuning(&tuning)?;
     let request = pb::EnableBackupsRequest {
         target: args.target.target,
         endpoint: args.target.endpoint.unwrap_or_default(),
@@ -101,11 +96,12 @@ async fn enable(client: &Client, args: BackupEnable) -> CliResult<()> {
         recipient: recipient.to_string(),
         retention_secs: seconds("--retention", args.retention.as_deref())?,
         interval_secs: seconds("--interval", args.interval.as_deref())?,
+        upload_period_secs: seconds("--upload-period", args.upload_period.as_deref())?,
+        tenant_budget: args.tenant_budget,
     };
     let status = client.backups().enable_backups(request).await?.into_inner();
     status::print_warnings(&status);
     out::line(&format!("Continuous backup is enabled.\n{}", status::settings(&status)))?;
-    status::tune(client, tuning).await?;
     status::omitted(&status.omitted).map_or(Ok(()), |text| out::line(&text))
 }
 

@@ -29,8 +29,6 @@ pub(super) const FAILOVER_MAX: Duration = Duration::from_secs(60);
 const CALL_TIME_MIN: Duration = Duration::from_secs(5);
 /// The items that an error names.
 const NAMED_MAX: usize = 20;
-/// The managers' limit for the upload period.
-const UPLOAD_PERIOD_SECS_MAX: u64 = 3600;
 
 pub(super) async fn show(client: &Client, format: Option<&str>) -> CliResult<()> {
     let request = pb::GetBackupStatusRequest { check_managers: true };
@@ -42,7 +40,6 @@ pub(super) async fn show(client: &Client, format: Option<&str>) -> CliResult<()>
     }
     if format.is_none() {
         out::line(&settings(&status))?;
-        tune(client, pb::BackupTuning::default()).await?;
         out::line("")?;
     }
     let lineage = super::lineage::items(client).await?;
@@ -217,32 +214,12 @@ pub(super) fn settings(status: &pb::BackupStatus) -> String {
             "Earlier:    {sets} (from before a restore or a new key; never expired)"
         ));
     }
+    let budget = match status.tenant_budget {
+        0 => "unlimited".to_owned(),
+        factor => format!("{factor} times a tenant's disk quota"),
+    };
+    lines.push(format!("Period:     {}\nBudget:     {budget}", time(status.upload_period_secs)));
     lines.join("\n")
-}
-
-/// Refuses what [`tune`] would, before `enable` changes anything.
-pub(super) fn check_tuning(tuning: &pb::BackupTuning) -> CliResult<()> {
-    if let Some(secs) = tuning.upload_period_secs.filter(|secs| *secs > UPLOAD_PERIOD_SECS_MAX) {
-        let value = format_duration(Duration::from_secs(secs));
-        return Err(CliError::new(format!("--upload-period {value} must be from 1s to 1h")));
-    }
-    Ok(())
-}
-
-/// Changes the values that are set in `tuning`, and prints all.
-pub(super) async fn tune(client: &Client, tuning: pb::BackupTuning) -> CliResult<()> {
-    let is_query = tuning == pb::BackupTuning::default();
-    let tuning = match client.backup_coverage().tune_backups(tuning).await {
-        // Only an administrator may read them.
-        Err(error) if is_query && error.code() == tonic::Code::PermissionDenied => return Ok(()),
-        response => response?.into_inner(),
-    };
-    let period = format_duration(Duration::from_secs(tuning.upload_period_secs.unwrap_or(1)));
-    let budget = match tuning.tenant_budget {
-        None | Some(0) => "unlimited".to_owned(),
-        Some(factor) => format!("{factor} times a tenant's disk quota"),
-    };
-    out::line(&format!("Period:     {period}\nBudget:     {budget}"))
 }
 
 pub(super) fn print_warnings(status: &pb::BackupStatus) {

@@ -58,27 +58,14 @@ pub(super) async fn pin(
     stack: Option<String>,
     to: Option<String>,
 ) -> CliResult<()> {
-    let request = request(client, node, stack).await?;
-    let pinned = match &to {
-        None => client.targets().pin_node(request).await?.into_inner(),
-        Some(revision) => pin_to(client, request, revision).await?,
-    };
+    let request = pb::PinNodeRequest { revision: to.clone(), ..request(client, node, stack).await? };
+    let pinned = client.targets().pin_node(request).await?.into_inner();
     pinned.warnings.iter().for_each(|text| out::note(&format!("warning: {text}")));
     out::line(&format!("Pinned on {node}: {}", pinned.services.join(", ")))?;
     if to.is_some() {
         out::note(&format!("`skep node targets {node}` shows when the node runs that revision"));
     }
     Ok(())
-}
-
-async fn pin_to(
-    client: &Client,
-    pb::PinNodeRequest { node, stack, .. }: pb::PinNodeRequest,
-    revision: &str,
-) -> CliResult<pb::PinNodeResponse> {
-    let mut request = pb::PinNodeToRequest::default();
-    (request.node, request.stack, request.revision) = (node, stack, revision.to_owned());
-    Ok(client.targets().pin_node_to(request).await?.into_inner())
 }
 
 pub(super) async fn unpin(client: &Client, node: &str, stack: Option<String>) -> CliResult<()> {

@@ -37,7 +37,7 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
     let in_file = found.loaded.project.expires().map_err(skep_api::Error::from)?;
     let expires = args.expires.as_deref().or(in_file).map(str::to_owned);
     // Before the build, which may add files.
-    let provenance = revisions::provenance(&found.dir, args.message.as_deref())?;
+    let skep_api::Provenance { commit, message, .. } = revisions::provenance(&found.dir, args.message.as_deref())?;
     let survey = survey(client, args, &stack);
     Box::pin(survey.check(&mut found)).await?;
     Box::pin(prepare_images(client, args, &mut found, &stack)).await?;
@@ -45,7 +45,8 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
         out::note(warning.to_string().trim_end_matches('\n'));
     }
     let pages = Box::pin(FrontPages::before_deploy(client, &found, &stack)).await?;
-    let done = Box::pin(send(client, request(args, &found, &stack)?, expires, &provenance)).await;
+    let request = pb::DeployStackRequest { expires, commit, message, ..request(args, &found, &stack)? };
+    let done = Box::pin(send(client, request)).await;
     if args.dry_run {
         builds::remove_trial_images(client, &found.built).await;
     }
@@ -129,18 +130,9 @@ fn hint_after_undo(hint: String, actions: &[pb::Action]) -> String {
 pub(super) async fn send(
     client: &Client,
     deploy: pb::DeployStackRequest,
-    expires: Option<String>,
-    provenance: &skep_api::Records,
 ) -> tonic::Result<pb::DeployStackResponse> {
-    let call = async |request: tonic::Request<pb::DeployStackRequest>| {
-        let Some(expires) = expires.clone() else {
-            return client.control().deploy_stack(request).await;
-        };
-        let request =
-            request.map(|it| pb::DeployExpiringStackRequest { deploy: Some(it), expires });
-        client.stack_expiries().deploy_expiring_stack(request).await
-    };
-    let request = revisions::described(deploy, provenance)?;
+    let call = async |request| client.control().deploy_stack(request).await;
+    let request = tonic::Request::new(deploy);
     let (done, warnings) =
         losses::show_first(client, request, call, |it| it.get_ref().warnings.clone()).await?;
     Ok(pb::DeployStackResponse { warnings, ..done })

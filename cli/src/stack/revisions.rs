@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use skep_api::{Provenance, Records, RevisionSetbacks, Time};
+use skep_api::{Provenance, Time};
 use skep_wire::pb;
 
 use super::{check_name, nothing_found};
@@ -26,24 +26,21 @@ const COLUMNS: &[Column] = &[
 pub(super) async fn list(
     client: &Client,
     stack: &str,
-) -> CliResult<tonic::Response<pb::ListRevisionsResponse>> {
+) -> CliResult<pb::ListRevisionsResponse> {
     check_name(stack)?;
-    Ok(client.revisions().list_revisions(pb::ByName { name: stack.to_owned() }).await?)
+    Ok(client.revisions().list_revisions(pb::ByName { name: stack.to_owned() }).await?.into_inner())
 }
 
 /// Lists the revisions, newest first.
 pub(super) async fn history(client: &Client, args: &ListArgs, stack: &str) -> CliResult<()> {
-    let response = list(client, stack).await?;
-    let setbacks = skep_wire::records_of(response.metadata())?.get::<RevisionSetbacks>()?;
-    let (listed, setbacks) = (response.into_inner(), setbacks.unwrap_or_default());
-    let marks = [("failed", setbacks.failed), ("rolled back", setbacks.rolled_back)];
+    let listed = list(client, stack).await?;
     if listed.revisions.is_empty() {
         return Err(nothing_found(client, stack));
     }
     let numbered = || listed.revisions.iter().zip(1_u32..);
     let rows = numbered().map(|(it, number)| {
         let commit = if args.format.is_some() { it.commit.clone() } else { short(&it.commit) };
-        let outcome = marks.iter().find(|mark| mark.1.contains(&number)).map(|mark| mark.0);
+        let outcome = it.has_failed.then_some("failed").or(it.is_rolled_back.then_some("rolled back"));
         let message = match outcome.filter(|_| args.format.is_none()) {
             Some(outcome) => format!("({outcome}) {}", it.message).trim_end().to_owned(),
             None => it.message.clone(),
@@ -71,7 +68,7 @@ pub(super) async fn history(client: &Client, args: &ListArgs, stack: &str) -> Cl
 
 /// Lists the settings that each revision changed.
 pub(super) async fn differences(client: &Client, stack: &str) -> CliResult<()> {
-    let listed = list(client, stack).await?.into_inner();
+    let listed = list(client, stack).await?;
     if listed.revisions.is_empty() {
         return Err(nothing_found(client, stack));
     }
@@ -91,7 +88,7 @@ pub(super) async fn differences(client: &Client, stack: &str) -> CliResult<()> {
 }
 
 /// The commit of the project in `directory`, with `message` or else that commit's subject.
-pub(super) fn provenance(directory: &str, message: Option<&str>) -> CliResult<Records> {
+pub(super) fn provenance(directory: &str, message: Option<&str>) -> CliResult<Provenance> {
     let git = |args: &[&str]| {
         let mut git = Command::new("git");
         git.args(["--no-optional-locks", "-c", "core.fsmonitor=false", "-C", directory]);
@@ -112,17 +109,7 @@ pub(super) fn provenance(directory: &str, message: Option<&str>) -> CliResult<Re
     let commit = format!("{commit}{}", if is_clean { "" } else { "-dirty" });
     let subject = subject.trim().replace(char::is_control, " ");
     let subject = || subject.chars().take(Provenance::CHARS_MAX).collect();
-    let mut records = Records::default();
-    records.put(&Provenance::new(commit, message.map_or_else(subject, str::to_owned))?);
-    Ok(records)
-}
-
-/// A request with those records.
-pub(super) fn described<T>(message: T, provenance: &Records) -> tonic::Result<tonic::Request<T>> {
-    let mut request = tonic::Request::new(message);
-    skep_wire::attach_records(request.metadata_mut(), provenance)
-        .map_err(|error| skep_wire::to_status(&error))?;
-    Ok(request)
+    Ok(Provenance::new(commit, message.map_or_else(subject, str::to_owned))?)
 }
 
 fn short(commit: &str) -> String {

@@ -16,7 +16,7 @@ use crate::{losses, out};
 
 /// Returns every service to a revision, by default the last different one that worked.
 pub(super) async fn run(client: &Client, stack: &str, args: &StackRollback) -> CliResult<()> {
-    if revisions::list(client, stack).await?.get_ref().revisions.is_empty() {
+    if revisions::list(client, stack).await?.revisions.is_empty() {
         return Err(nothing_found(client, stack));
     }
     let mut request = pb::RestoreRevisionRequest::default();

@@ -294,7 +294,7 @@ impl Deployer<'_> {
         external::create_networks(client, &request.external_networks).await?;
         let pages = Box::pin(FrontPages::before_deploy(client, found, stack)).await?;
         let before = list_services(client, stack).await?;
-        let done = Box::pin(super::deploy::send(client, request, None, &Default::default())).await;
+        let done = Box::pin(super::deploy::send(client, request)).await;
         let done = done.map_err(|status| found.refusal(stack, &status))?;
         // A project's `.env` lies among its files on this machine too, and the user cannot move it.
         let is_as_local = found.is_generated && self.ingress.is_loopback();

@@ -49,7 +49,7 @@ pub(super) async fn recover(client: &Client, from: Option<String>, force: bool) 
     let response = client.store_replication().recover_stores(request).await?;
     let node = &response.get_ref().node_name;
     out::line(&format!("Recovered the replicated stores from node {node}"))?;
-    out::warnings(&response);
+    out::warnings(&response.get_ref().warnings);
     out::note("other nodes get a copy as they become available; see `skep store ls`");
     Ok(())
 }

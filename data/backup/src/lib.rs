@@ -18,7 +18,6 @@
 
 mod budget;
 mod catalog;
-mod intent;
 mod key;
 pub mod layout;
 pub mod lineage;
@@ -30,7 +29,6 @@ pub mod volume;
 
 pub use budget::Thinning;
 pub use catalog::Catalog;
-pub use intent::VolumeIntent;
 pub use key::{Encryptor, PublicKey, SecretKey};
 pub use manifest::{Checksum, LogSummary, Manifest, ManifestEntry};
 pub use state::{StateHeader, StateImage};

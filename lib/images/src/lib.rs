@@ -52,4 +52,4 @@ pub use store::{
     Pieces, Prune, Pruned, Removed, Requirements, Resolution, Resolved, RunnableImage,
     RunnablePart, Saved, SourceImage, Tidy,
 };
-pub use store::{Composition, ImageInterpreters, UpcomingInterpreter, installed_interpreter};
+pub use store::{Composition, installed_interpreter};

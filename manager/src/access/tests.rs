@@ -96,7 +96,7 @@ fn each_method_admits_exactly_its_callers() {
             ("StoreGroupReports" | "StoreReports", _) => &[Manager, Worker],
             ("Backups" | "Rebuild", _) | ("BackupCoverage", "FollowBackup") => &[User],
             ("BackupLineage", "DeclareOrigin" | "ReportFlaws") => &[Manager, Worker],
-            ("BackupCoverage", "TuneBackups") | ("BackupLineage", _) => &[User],
+            ("BackupLineage", _) => &[User],
             ("BackupBroker" | "BackupCoverage", _) => &[Manager, Worker],
             ("Restores", _) => &[User],
             ("BackupPeers", _) => &[Manager],

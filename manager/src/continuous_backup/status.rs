@@ -143,6 +143,8 @@ impl Backups {
             earlier_sets: settings.earlier_sets.clone(),
             retention_secs: settings.retention_secs,
             interval_secs: settings.interval_secs,
+            upload_period_secs: settings.upload_period().as_secs(),
+            tenant_budget: settings.budget_factor(),
             requested_ns: settings.requested.as_nanos(),
             tenants: view.tenants().map(|tenant| tenant.id.clone()).collect(),
             warnings: rebuild_warnings(&view),

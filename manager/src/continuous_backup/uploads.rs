@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 use skep_api::{Bytes, CollectMap, Error, ErrorKind, Id, Node, Result, StoreRecord, Time, excerpt};
 use skep_backup::Checksum;
 use skep_backup::layout::{self, Owner, Snapshot, Subject};
-use skep_backup::volume::SaveReplaced;
 use skep_manager_core::backup::{BackupSettings, unreported};
 use skep_manager_core::{StoreName, View, replication};
 use skep_wire::{from_status, pb, to_status};
@@ -107,13 +106,10 @@ impl pb::backup_broker_server::BackupBroker for Backups {
         request: Request<Streaming<pb::BackupUpload>>,
     ) -> RpcResult<Self::UploadBackupStream> {
         let node = node(&request).map_err(|error| to_status(&error))?;
-        let undo =
-            skep_wire::records_of(request.metadata()).and_then(|it| it.get::<SaveReplaced>());
-        let is_undo = undo.map_err(|error| to_status(&error))?.is_some();
         let mut messages = Box::new(request.into_inner());
         let header = next(&mut messages).await.map_err(|error| to_status(&error))?;
         let accepted =
-            self.accept(node, header, is_undo).await.map_err(|error| to_status(&error))?;
+            self.accept(node, header).await.map_err(|error| to_status(&error))?;
         let (generation, time_ns) = (accepted.snapshot.generation(), accepted.date.as_nanos());
         let response = pb::BackupUploaded { generation, time_ns };
         let (this, again) = (self.clone(), response.clone());
@@ -140,7 +136,6 @@ impl Backups {
         &self,
         node: Id<Node>,
         header: pb::BackupUpload,
-        is_undo: bool,
     ) -> Result<Accepted> {
         let session = self.session().await.map_err(|error| match error.kind {
             // To a node, that kind means that its generation is void.
@@ -153,7 +148,7 @@ impl Backups {
         if header.set != session.set {
             return Err(Error::new(ErrorKind::Unavailable, "the backup settings have changed"));
         }
-        let is_undo = is_undo && !header.volume.is_empty();
+        let is_undo = header.is_undo && !header.volume.is_empty();
         let snapshot = if !header.volume.is_empty() {
             self.begin_volume(&session, settings, (node, &header), is_undo)?
         } else if header.generation.is_empty() {

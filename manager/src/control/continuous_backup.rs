@@ -1,11 +1,12 @@
 //! The service that administers continuous backups and the rebuild of a swarm.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use skep_api::{Error, ErrorKind, Id, Node, NodeState, Result, Time};
-use skep_backup::volume::{SaveReplaced, SeparateVolumes};
-use skep_backup::{Location, PublicKey, Target, VolumeIntent};
+use skep_wire::pb::restore_volume_request::Intent;
+use skep_backup::{Location, PublicKey, Target};
 use skep_manager_core::backup::{self, BackupSettings};
 use skep_manager_core::{View, volume_moves};
 use skep_wire::{from_status, pb, to_status, Job};
@@ -119,6 +120,8 @@ impl BackupService {
         settings.recipient = PublicKey::parse(&request.recipient)?.to_string();
         settings.retention_secs = request.retention_secs.unwrap_or(old.retention_secs);
         settings.interval_secs = request.interval_secs.unwrap_or(old.interval_secs);
+        settings.upload_period_secs = request.upload_period_secs.or(old.upload_period_secs);
+        settings.tenant_budget = request.tenant_budget.or(old.tenant_budget);
         settings.target = request.target;
         settings.endpoint = request.endpoint;
         settings.region = request.region;
@@ -135,23 +138,6 @@ impl BackupService {
         });
         written.await?;
         Ok(self.backups.confirmed_status())
-    }
-
-    async fn tune(&self, tuning: pb::BackupTuning) -> Result<pb::BackupTuning> {
-        let pb::BackupTuning { upload_period_secs, tenant_budget } = tuning;
-        if upload_period_secs.is_some() || tenant_budget.is_some() {
-            let updated = self.update(move |settings| {
-                settings.upload_period_secs = upload_period_secs.or(settings.upload_period_secs);
-                settings.tenant_budget = tenant_budget.or(settings.tenant_budget);
-            });
-            updated.await?;
-        }
-        let view = self.control.view();
-        let settings = BackupSettings::of(&view).ok_or_else(disabled)?;
-        Ok(pb::BackupTuning {
-            upload_period_secs: Some(settings.upload_period().as_secs()),
-            tenant_budget: Some(settings.budget_factor()),
-        })
     }
 
     async fn request(&self) -> Result<pb::BackupStatus> {
@@ -216,29 +202,27 @@ impl BackupService {
     /// Returns the time for the command that undoes it, if the replaced files were saved.
     async fn fill_volume(
         &self,
-        intent: VolumeIntent,
-        save: Option<SaveReplaced>,
-        separate: SeparateVolumes,
         mut upload: Streaming<pb::RestoreVolumeRequest>,
     ) -> Result<Option<Time>> {
         let mut message = next(&mut upload).await?;
-        let name = message.name.clone();
-        let lost: Id<Node> =
-            message.lost_node.parse().map_err(|_| Error::invalid("invalid node ID"))?;
-        if intent == VolumeIntent::Create {
+        let (name, intent) = (message.name.clone(), message.intent());
+        let id = |text: &String| text.parse::<Id<Node>>().map_err(|_| Error::invalid("invalid node ID"));
+        let lost = id(&message.lost_node)?;
+        let separate = message.separate_nodes.iter().map(id).collect::<Result<BTreeSet<_>>>()?;
+        if intent == Intent::Create {
             // The node may not have reported a removal yet.
             let is_free = |view: &View| view.held_volume(&name, lost).is_none();
             self.wait_for(is_free, "the node now has a volume of that name").await?;
         }
         self.control.view().check_volume_at_rest(&name)?;
         let (node, mut grant) = destination(&self.control.view(), intent, lost, &name)?;
-        if intent != VolumeIntent::Rebuild {
-            volume_moves::admit_restore(&self.control.view(), &name, node, &separate.nodes)?;
+        if intent != Intent::Rebuild {
+            volume_moves::admit_restore(&self.control.view(), &name, node, &separate)?;
         }
         let volume = (name.clone(), node);
-        let replacing = match save.filter(|_| intent == VolumeIntent::Replace) {
-            Some(save) => self.backups.replace_volume(volume.clone(), save.time).await?,
-            None => None,
+        let replacing = match message.saves_replaced && intent == Intent::Replace {
+            true => self.backups.replace_volume(volume.clone(), message.undo_ns.map(Time::from_nanos)).await?,
+            false => None,
         };
         grant.saves_files = replacing.is_some();
         let grant = serde_json::to_vec(&grant).map_err(|it| Error::internal(it.to_string()))?;
@@ -261,7 +245,7 @@ impl BackupService {
         self.wait_for(is_reported, "the node has not reported the restored volume").await?;
         let done = |view: &View| backup::restored_volume(view, lost, &name).unwrap_or_default();
         self.control.0.write(|view, _| Ok((done(view), ()))).await?;
-        if intent != VolumeIntent::Rebuild {
+        if intent != Intent::Rebuild {
             Box::pin(self.bring_tasks(&name, node, &separate)).await?;
         }
         Ok(replacing.and_then(|it| it.saved()))
@@ -272,9 +256,9 @@ impl BackupService {
         &self,
         name: &str,
         node: Id<Node>,
-        separate: &SeparateVolumes,
+        separate: &BTreeSet<Id<Node>>,
     ) -> Result<()> {
-        let admit = |view: &View| volume_moves::admit_restore(view, name, node, &separate.nodes);
+        let admit = |view: &View| volume_moves::admit_restore(view, name, node, separate);
         self.control.0.write(|view, _| Ok((admit(view)?, ()))).await?;
         let late = "the files are restored, but the volume's tasks have not stopped yet";
         self.wait_for(|view| view.check_volume_at_rest(name).is_ok(), late).await?;
@@ -397,21 +381,10 @@ impl pb::backups_server::Backups for BackupService {
         &self,
         request: Request<Streaming<pb::RestoreVolumeRequest>>,
     ) -> RpcResult<pb::RestoreVolumeResponse> {
-        let (headers, caller, upload) = request.into_parts();
-        let intent =
-            VolumeIntent::parse(headers.get(VolumeIntent::HEADER).and_then(|it| it.to_str().ok()));
+        let (_, caller, upload) = request.into_parts();
         let this = self.called(&caller, "RestoreVolume").await?;
-        let filled = async {
-            let records = skep_wire::records_of(&headers)?;
-            let (save, separate) = (records.get()?, records.get()?.unwrap_or_default());
-            let saved = Box::pin(this.fill_volume(intent, save, separate, upload)).await?;
-            let mut response = tonic::Response::new(pb::RestoreVolumeResponse {});
-            if saved.is_some() {
-                skep_wire::attach_records(response.metadata_mut(), &SaveReplaced::records(saved))?;
-            }
-            Ok::<_, Error>(response)
-        };
-        filled.await.map_err(|error| to_status(&error))
+        let saved = Box::pin(this.fill_volume(upload)).await;
+        answer(saved.map(|time| pb::RestoreVolumeResponse { undo_ns: time.map(Time::as_nanos) }))
     }
 }
 
@@ -426,14 +399,6 @@ impl pb::backup_coverage_server::BackupCoverage for BackupService {
             true => this.request().await,
             false => Box::pin(this.backups.follow()).await,
         })
-    }
-
-    async fn tune_backups(
-        &self,
-        request: Request<pb::BackupTuning>,
-    ) -> RpcResult<pb::BackupTuning> {
-        let this = self.called(request.extensions(), "TuneBackups").await?;
-        answer(this.tune(request.into_inner()).await)
     }
 
     async fn compare_volume(
@@ -457,16 +422,16 @@ impl pb::backup_coverage_server::BackupCoverage for BackupService {
 /// A lost node's volume goes where the rebuild has placed it. A member's volume keeps its owner.
 fn destination(
     view: &View,
-    intent: VolumeIntent,
+    intent: Intent,
     node: Id<Node>,
     name: &str,
 ) -> Result<(Id<Node>, skep_api::StorageGrant)> {
-    if intent == VolumeIntent::Rebuild {
+    if intent == Intent::Rebuild {
         return backup::volume_destination(view, node, name);
     }
     view.find_node(&node.to_string())?;
     let mut grant = skep_api::StorageGrant {
-        replaces_files: intent == VolumeIntent::Replace,
+        replaces_files: intent == Intent::Replace,
         ..Default::default()
     };
     if let Some(held) = view.held_volume(name, node).or(view.missing_volume(name, node).cloned()) {

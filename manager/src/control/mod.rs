@@ -346,7 +346,7 @@ impl pb::control_server::Control for Control {
             disconnected_nodes: skep_manager_core::disconnected_nodes(&view, service),
             ..list::explanation(explain_service(&reader.view(), service, reader.clock.now()))
         };
-        schedule::with_runs(&reader.view(), service, reader.clock.now(), explanation)
+        answer(Ok(schedule::with_runs(&reader.view(), service, reader.clock.now(), explanation)))
     }
 
     async fn get_task(&self, request: Request<pb::ByName>) -> RpcResult<pb::TaskRow> {
@@ -386,14 +386,14 @@ impl pb::control_server::Control for Control {
         }))
     }
 
-    async fn update_node(&self, request: Request<pb::UpdateNodeRequest>) -> RpcResult<pb::Node> {
+    async fn update_node(&self, request: Request<pb::UpdateNodeRequest>) -> RpcResult<pb::UpdateNodeResponse> {
         let before = self.view();
         let node = self.dated(self.rewrite_node(request.into_inner()).await)?.into_inner();
         let warnings = stores::drain_warnings(&before, &self.view(), &node.id);
-        Ok(skep_wire::with_warnings(node, &warnings))
+        answer(Ok(pb::UpdateNodeResponse { node: Some(node), warnings }))
     }
 
-    async fn remove_node(&self, request: Request<pb::RemoveNodeRequest>) -> RpcResult<pb::Removed> {
+    async fn remove_node(&self, request: Request<pb::RemoveNodeRequest>) -> RpcResult<pb::RemoveNodeResponse> {
         let request = request.into_inner();
         let find = |view: &'_ View, name: &str| -> Result<(Id<_>, String)> {
             view.find_node(name).map(|node| (node.id, node.description.hostname.clone()))
@@ -402,10 +402,10 @@ impl pb::control_server::Control for Control {
         let force = if request.force { Force::Yes } else { Force::No };
         let admit = |view: &'_ View, id| admit_remove_node(view, id, force);
         let before = self.view();
-        let removed = answer(self.0.remove(&request.id, find, admit).await)?.into_inner();
+        let pb::Removed { id, name } = answer(self.0.remove(&request.id, find, admit).await)?.into_inner();
         let warnings =
-            removed.id.parse().map(|id| skep_manager_core::sole_data_warnings(&before, id));
-        Ok(skep_wire::with_warnings(removed, &warnings.unwrap_or_default()))
+            id.parse().map(|id| skep_manager_core::sole_data_warnings(&before, id));
+        answer(Ok(pb::RemoveNodeResponse { id, name, warnings: warnings.unwrap_or_default() }))
     }
 
     async fn create_secret(&self, request: Request<pb::SecretSpec>) -> RpcResult<pb::Created> {
@@ -515,8 +515,8 @@ impl pb::control_server::Control for Control {
         self.dated(Ok(pb::ListNetworksResponse { networks }))
     }
 
-    async fn remove_network(&self, request: Request<pb::ByName>) -> RpcResult<pb::Removed> {
-        answer(self.0.remove_network(request).await)
+    async fn remove_network(&self, request: Request<pb::RemoveNetworkRequest>) -> RpcResult<pb::Removed> {
+        answer(self.0.remove_network(request.get_ref()).await)
     }
 
     async fn put_image(
@@ -541,7 +541,7 @@ impl pb::control_server::Control for Control {
         request: Request<pb::DeployStackRequest>,
     ) -> RpcResult<pb::DeployStackResponse> {
         let (metadata, _, request) = request.into_parts();
-        self.0.deploy_from(&metadata, request, None).await
+        self.0.deploy_from(&metadata, request).await
     }
 
     async fn remove_stack(

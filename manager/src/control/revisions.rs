@@ -1,8 +1,6 @@
 //! The `Revisions` service.
 
-use skep_api::{
-    Error, ErrorKind, IdGen, Provenance, Records, Reference, Result, ServiceSpec, excerpt,
-};
+use skep_api::{Error, ErrorKind, IdGen, Provenance, Reference, Result, ServiceSpec, excerpt};
 use skep_manager_core::revision::{self, Choice, Difference, History, Pruned, StackRevision};
 use skep_manager_core::{Action, Change, Occasion, Prune, View, pinned_digest};
 use skep_wire::pb;
@@ -31,10 +29,7 @@ impl pb::revisions_server::Revisions for Control {
         request: Request<pb::ByName>,
     ) -> RpcResult<pb::ListRevisionsResponse> {
         let control = self.current_for_caller(request.extensions(), "ListRevisions").await?;
-        let (listed, records) = Box::pin(control.0.list_revisions(&request.get_ref().name)).await;
-        let mut response = Response::new(listed);
-        answer(skep_wire::attach_records(response.metadata_mut(), &records))?;
-        Ok(response)
+        answer(Ok(Box::pin(control.0.list_revisions(&request.get_ref().name)).await))
     }
 
     async fn restore_revision(
@@ -65,21 +60,21 @@ impl pb::revisions_server::Revisions for Control {
 }
 
 impl Inner {
-    /// Deploys a stack, with the provenance in the call's `metadata`.
+    /// Deploys a stack for a client.
     pub(super) async fn deploy_from(
         &self,
         metadata: &MetadataMap,
         request: pb::DeployStackRequest,
-        expires: Option<&str>,
     ) -> RpcResult<pb::DeployStackResponse> {
-        let sent = skep_wire::records_of(metadata).and_then(|it| it.get::<Provenance>());
-        let sent = sent
-            .map(Option::unwrap_or_default)
-            .and_then(|it| Provenance::new(it.commit, it.message));
+        let expires = request.expires.clone();
+        if expires.is_some() {
+            crate::timekeeper::catch_up(&self.group).await;
+        }
+        let sent = Provenance::new(request.commit.clone(), request.message.clone());
         let this = Self { provenance: answer(sent)?.into_inner(), ..self.announcing(metadata)? };
         let tried = if request.dry_run { request.services.clone() } else { Vec::new() };
         let done = Box::pin(async {
-            let done = this.deploy(request, expires, &skep_manager_core::admit_stack).await?;
+            let done = this.deploy(request, expires.as_deref(), &skep_manager_core::admit_stack).await?;
             for spec in tried {
                 this.check_binds(&ServiceSpec::try_from(spec)?).await?;
             }
@@ -95,22 +90,23 @@ impl Inner {
         revision::record(view, changes, origin, &pruned_in(view))
     }
 
-    async fn list_revisions(&self, stack: &str) -> (pb::ListRevisionsResponse, Records) {
+    async fn list_revisions(&self, stack: &str) -> pb::ListRevisionsResponse {
         let view = self.view();
         let history = History::of(&view, stack, &pruned_in(&view));
-        let entries = Vec::from_iter(history.entries());
+        let (entries, setbacks) = (Vec::from_iter(history.entries()), history.setbacks());
         let mut response = pb::ListRevisionsResponse::default();
         for (index, entry) in entries.iter().enumerate() {
             let mut row = row(&history, entry, entries.get(index + 1).copied());
             row.at_ns = view.date_of_past(entry.at).as_nanos();
+            let number = index as u32 + 1;
+            row.has_failed = setbacks.failed.contains(&number);
+            row.is_rolled_back = setbacks.rolled_back.contains(&number);
             if let Err(error) = self.try_rollback(stack, &entry.id).await {
                 row.refusal = error.message;
             }
             response.revisions.push(row);
         }
-        let mut records = Records::default();
-        records.put(&history.setbacks());
-        (response, records)
+        response
     }
 
     async fn restore_revision(
@@ -181,14 +177,15 @@ impl Inner {
     /// Pins a node to a revision, after the checks of a rollback of the same services.
     pub(super) async fn pin_to_revision(
         &self,
-        request: &pb::PinNodeToRequest,
+        request: &pb::PinNodeRequest,
+        wanted: &str,
     ) -> Result<pb::PinNodeResponse> {
         let view = self.view();
         let stack = match &request.stack {
             Some(stack) => stack.as_str(),
             None => revision::stack_on(&view, view.find_node(&request.node)?)?,
         };
-        let id = History::of(&view, stack, &pruned_in(&view)).find(&request.revision)?.id.clone();
+        let id = History::of(&view, stack, &pruned_in(&view)).find(wanted)?.id.clone();
         let draft = |view: &View, ids: &mut IdGen| -> Result<_> {
             let history = History::of(view, stack, &pruned_in(view));
             let (revision, node) = (history.find(&id)?, view.find_node(&request.node)?);

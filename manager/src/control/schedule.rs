@@ -1,11 +1,11 @@
 //! The runs of a scheduled job, as nodes report them and as clients see them.
 
-use skep_api::{MovingVolumes, Records, Result, Service, Time};
+use skep_api::{Result, Service, Time};
 use skep_manager_core::{
     View, admit_node_runs, run_totals, schedule_status, volume_moves, zoned_time,
 };
-use skep_wire::{attach_records, pb, to_status};
-use tonic::{Request, Response};
+use skep_wire::{pb};
+use tonic::{Request};
 
 use super::{Control, Inner};
 use crate::response::{RpcResult, answer};
@@ -45,24 +45,20 @@ impl Inner {
     }
 }
 
-/// Adds the runs of `service` to its explanation, with the nodes' totals and any move as records.
+/// Adds the runs of `service` to its explanation, with the nodes' totals and any move.
 pub(super) fn with_runs(
     view: &View,
     service: &Service,
     now: Time,
     explanation: pb::ExplainResponse,
-) -> RpcResult<pb::ExplainResponse> {
-    let schedule = status(view, service, now);
-    let mut response = Response::new(pb::ExplainResponse { schedule, ..explanation });
-    let mut records = Records::default();
-    if let Some(totals) = run_totals(view, service) {
-        records.put(&totals);
+) -> pb::ExplainResponse {
+    let mut tasks = view.tasks_of(service.id);
+    pb::ExplainResponse {
+        schedule: status(view, service, now),
+        run_totals: run_totals(view, service).unwrap_or_default().0,
+        moves_volumes: tasks.any(|task| volume_moves::awaits_transfer(view, task)),
+        ..explanation
     }
-    if view.tasks_of(service.id).any(|task| volume_moves::awaits_transfer(view, task)) {
-        records.put(&MovingVolumes::default());
-    }
-    attach_records(response.metadata_mut(), &records).map_err(|error| to_status(&error))?;
-    Ok(response)
 }
 
 /// The recent runs of `service` and its next one, if it has a schedule.

@@ -41,15 +41,11 @@ impl pb::targets_server::Targets for Control {
         request: Request<pb::PinNodeRequest>,
     ) -> RpcResult<pb::PinNodeResponse> {
         let control = self.current_for_caller(request.extensions(), "PinNode").await?;
-        answer(control.0.write_pins(request.get_ref(), admit_pin_node).await)
-    }
-
-    async fn pin_node_to(
-        &self,
-        request: Request<pb::PinNodeToRequest>,
-    ) -> RpcResult<pb::PinNodeResponse> {
-        let control = self.current_for_caller(request.extensions(), "PinNode").await?;
-        answer(Box::pin(control.0.pin_to_revision(request.get_ref())).await)
+        let request = request.get_ref();
+        answer(match &request.revision {
+            Some(revision) => Box::pin(control.0.pin_to_revision(request, revision)).await,
+            None => control.0.write_pins(request, admit_pin_node).await,
+        })
     }
 
     async fn unpin_node(

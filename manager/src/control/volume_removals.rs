@@ -1,6 +1,6 @@
 //! Tells a node whether it may delete its copy of a volume.
 
-use skep_api::{Error, ErrorKind, Pruning, Result};
+use skep_api::{Error, ErrorKind, Result};
 use skep_manager_core::{Removal, Resource};
 use skep_wire::{pb, Job};
 use tonic::Request;
@@ -12,8 +12,7 @@ use crate::response::{RpcResult, answer};
 impl BackupService {
     async fn check_removal(&self, request: Request<pb::CheckVolumeRemovalRequest>) -> Result<()> {
         let (view, node) = (self.control.view(), peer(&request)?.node);
-        let is_prune = skep_wire::records_of(request.metadata())?.get::<Pruning>()?.is_some();
-        let pb::CheckVolumeRemovalRequest { name, force } = request.into_inner();
+        let pb::CheckVolumeRemovalRequest { name, force, is_prune } = request.into_inner();
         let needs = view.needs(Resource::Volume { name: &name, node: Some(node) });
         needs.check(Removal::of(is_prune, force))?;
         let Some(current) = view.current_copy_of(&name, node).filter(|_| is_prune) else {

@@ -27,10 +27,7 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use prost::Message;
-use skep_api::{
-    Caller, Error, ErrorKind, Id, IdGen, Leaving, Node, NodeDescription, NodeState, Peer, Result,
-    Skew, TaskReport, Time,
-};
+use skep_api::{Caller, Error, ErrorKind, Id, IdGen, Node, NodeDescription, NodeState, Peer, Result, Skew, TaskReport, Time};
 use skep_manager_core::enrolment::Join;
 use skep_manager_core::{Change, Object};
 use skep_wire::{pb, to_status};
@@ -417,13 +414,12 @@ impl Inner {
 
     /// Handles the goodbye that a stopping node sends before it stops its tasks.
     async fn part(&self, request: &Request<pb::GoodbyeRequest>) -> Result<()> {
-        let pb::GoodbyeRequest { session_id, returns } = request.get_ref();
+        let pb::GoodbyeRequest { session_id, returns, leaves } = request.get_ref();
         let how = if *returns { Goodbye::Returns } else { Goodbye::Stops };
         let talk = self.talk(request, session_id)?;
-        let leaves = skep_wire::records_of(request.metadata())?.get::<Leaving>()?.is_some();
         // This leader cannot note its own restart later, when that is overdue.
         let is_leader = self.group.node_of(self.group.own_raft_member().raft_id) == Some(talk.node);
-        if !leaves && (how == Goodbye::Stops || is_leader) {
+        if !*leaves && (how == Goodbye::Stops || is_leader) {
             Box::pin(self.note_orderly_stop(talk.node)).await;
         }
         let now = self.now();
@@ -539,15 +535,10 @@ impl pb::dispatcher_server::Dispatcher for Dispatcher {
         request: Request<pb::HeartbeatRequest>,
     ) -> RpcResult<pb::HeartbeatResponse> {
         let period = self.0.heartbeat(&request);
-        let mut response = answer(
-            period.map(|period| pb::HeartbeatResponse { period_ns: skep_wire::nanos(period) }),
-        )?;
-        if self.0.group.is_disk_full() {
-            let mut records = skep_api::Records::default();
-            records.put(&skep_api::WritesRefused::default());
-            answer(skep_wire::attach_records(response.metadata_mut(), &records))?;
-        }
-        Ok(response)
+        answer(period.map(|period| pb::HeartbeatResponse {
+            period_ns: skep_wire::nanos(period),
+            refuses_writes: self.0.group.is_disk_full(),
+        }))
     }
 
     async fn assign(&self, request: Request<pb::AssignRequest>) -> RpcResult<Self::AssignStream> {

@@ -58,7 +58,8 @@ async fn a_restarting_node_has_thirty_seconds_and_a_stopping_node_none() {
     for (returns, seconds) in [(true, 30), (false, 0)] {
         let world = World::with(with_heartbeat(PERIOD)).await;
         let (session_id, _messages) = world.session().await.unwrap();
-        world.dispatcher().goodbye(pb::GoodbyeRequest { session_id, returns }).await.unwrap();
+        let request = pb::GoodbyeRequest { session_id, returns, leaves: false };
+        world.dispatcher().goodbye(request).await.unwrap();
         assert_eq!(world.time_until_down().await.0, seconds);
     }
 }

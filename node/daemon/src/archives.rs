@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Cursor, Read, Write};
 use std::sync::Arc;
 
 use flate2::read::MultiGzDecoder;
-use skep_api::{AnyCopy, Caller, Error, ErrorKind, Result};
+use skep_api::{Caller, Error, ErrorKind, Result};
 use skep_runtime::FileTree;
 use skep_wire::pb::archive_paths_server::{ArchivePaths, ArchivePathsServer};
 use skep_wire::pb::archives_server::{Archives, ArchivesServer};
@@ -59,11 +59,9 @@ impl Archives for Service {
 
     async fn export(
         &self,
-        request: Request<pb::ArchiveLocation>,
+        request: Request<pb::ExportArchiveRequest>,
     ) -> Reply<Response<Self::ExportStream>> {
-        let any = skep_wire::records_of(request.metadata()).and_then(|it| it.get::<AnyCopy>());
-        self.download(caller(&request), request.get_ref(), None, any.map_err(status)?.is_some())
-            .await
+        self.download(caller(&request), request.into_inner()).await
     }
 
     async fn import(
@@ -110,17 +108,6 @@ impl ArchivePaths for Service {
             modified_ns: skep_wire::nanos(modified),
         }))
     }
-
-    type ExportPathStream = Chunks;
-
-    async fn export_path(
-        &self,
-        request: Request<pb::ExportPathRequest>,
-    ) -> Reply<Response<Chunks>> {
-        let caller = caller(&request);
-        let pb::ExportPathRequest { location, name } = request.into_inner();
-        self.download(caller, &location.unwrap_or_default(), Some(name), false).await
-    }
 }
 
 impl Service {
@@ -151,14 +138,12 @@ impl Service {
         }
     }
 
-    /// Exports `location` as the entry `name`, or else its contents.
     async fn download(
         &self,
         caller: Caller,
-        location: &pb::ArchiveLocation,
-        name: Option<String>,
-        takes_any_copy: bool,
+        pb::ExportArchiveRequest { location, name, takes_any_copy }: pb::ExportArchiveRequest,
     ) -> Reply<Response<Chunks>> {
+        let location = &location.unwrap_or_default();
         let copy = self.admit(caller, location).await.map_err(status)?;
         let (tree, path) = self.open(location).await.map_err(status)?;
         let mut doubt = None;

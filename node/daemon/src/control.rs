@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt, TryStreamExt};
-use skep_api::{Availability, Caller, Error, Records};
+use skep_api::{Availability, Caller, Error};
 use skep_images::{Auth, Force};
 use skep_wire::pb::node_control_server::{NodeControl, NodeControlServer};
 use skep_wire::{pb, to_status};
@@ -105,7 +105,7 @@ impl NodeControl for Service {
         let force = if request.get_ref().force { Leaving::Yes } else { Leaving::No };
         let warnings = crate::local_stores::leave_warnings(&self.swarm).await;
         self.swarm.leave(force).await.map_err(status)?;
-        Ok(skep_wire::with_warnings(pb::LeaveSwarmResponse {}, &warnings))
+        Ok(Response::new(pb::LeaveSwarmResponse { warnings }))
     }
 
     async fn unlock_swarm(
@@ -148,8 +148,6 @@ impl NodeControl for Service {
         request: Request<Streaming<pb::LoadImageRequest>>,
     ) -> Reply<pb::LoadImageResponse> {
         let by = caller(&request);
-        #[cfg(feature = "compiler")]
-        let upcoming = skep_wire::records_of(request.metadata()).and_then(|all| all.get());
         let mut stream = request.into_inner();
         let first = stream.message().await?.unwrap_or_default();
         let source = sent(first.data, stream.map_ok(|message| message.data));
@@ -158,7 +156,7 @@ impl NodeControl for Service {
             return Ok(Response::new(pb::LoadImageResponse { image: Some((&image).into()) }));
         }
         #[cfg(feature = "compiler")]
-        if let Some(upcoming) = upcoming.map_err(status)? {
+        if let Some(upcoming) = first.upcoming {
             let start = images::precompile::start_upcoming(self.swarm.machine(), upcoming, source);
             Box::pin(start).await.map_err(status)?;
             return Ok(Response::new(pb::LoadImageResponse { image: None }));
@@ -206,16 +204,12 @@ impl NodeControl for Service {
         let mut images = self.swarm.images_of(caller(&request)).await.map_err(status)?;
         let references = request.into_inner().references;
         images.retain(|image| images::matches(image, &references));
-        let mut records = Records::default();
-        records.put(&self.swarm.images().interpreters(&images).await);
+        let interpreters = self.swarm.images().interpreters(&images).await;
         let images = images.iter().map(Into::into).collect();
-        let mut response = Response::new(pb::ListImagesResponse { images });
-        // With over a hundred interpreters, the record does not fit, and the client says `unknown`.
-        let _ = skep_wire::attach_records(response.metadata_mut(), &records);
-        Ok(response)
+        Ok(Response::new(pb::ListImagesResponse { images, interpreters }))
     }
 
-    async fn get_image(&self, request: Request<pb::ImageByName>) -> Reply<pb::Image> {
+    async fn get_image(&self, request: Request<pb::ImageByName>) -> Reply<pb::GetImageResponse> {
         let name = &request.get_ref().name;
         let images = self.swarm.images();
         let image: pb::Image =
@@ -227,13 +221,7 @@ impl NodeControl for Service {
             Some(defaults) => defaults.has_dockerfile(),
             None => images.inspect(&image.digest).is_ok().then_some(false),
         };
-        let (mut response, mut records) = (Response::new(image), skep_api::Records::default());
-        if let Some(has_dockerfile) = has_dockerfile {
-            let settings = skep_api::ImageSettings { has_dockerfile };
-            records.put(&settings);
-        }
-        skep_wire::attach_records(response.metadata_mut(), &records).map_err(status)?;
-        Ok(response)
+        Ok(Response::new(pb::GetImageResponse { image: Some(image), has_dockerfile }))
     }
 
     async fn remove_image(
@@ -312,7 +300,7 @@ impl NodeControl for Service {
         request: Request<pb::PruneVolumesRequest>,
     ) -> Reply<pb::PruneVolumesResponse> {
         let pruned = disk_usage::prune_volumes(&self.swarm, request.into_inner()).await;
-        pruned.map(|(pruned, kept)| skep_wire::with_warnings(pruned, &kept)).map_err(status)
+        pruned.map(Response::new).map_err(status)
     }
 
     async fn prune_images(

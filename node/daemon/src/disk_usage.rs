@@ -59,7 +59,7 @@ async fn unlist_images(swarm: &Swarm, by: Caller, deleted: &[Digest]) -> Result<
 pub(crate) async fn prune_volumes(
     swarm: &Swarm,
     request: pb::PruneVolumesRequest,
-) -> Result<(pb::PruneVolumesResponse, Vec<String>)> {
+) -> Result<pb::PruneVolumesResponse> {
     let volumes = swarm.volume_store().await?;
     let (mut pruned, mut spared) = (pb::PruneVolumesResponse::default(), Vec::new());
     for mut volume in volumes.list() {
@@ -88,7 +88,7 @@ pub(crate) async fn prune_volumes(
     }
     let rest = spared.split_off(spared.len().min(SPARED_SHOWN_MAX)).len();
     spared.extend((rest > 0).then(|| format!("Kept {rest} more; see `skep volume inspect`")));
-    Ok((pruned, Vec::from_iter((!spared.is_empty()).then(|| spared.join("\n")))))
+    Ok(pb::PruneVolumesResponse { warnings: spared, ..pruned })
 }
 
 /// Creates a volume; an unnamed one gets 64 random digits and is anonymous, as in Docker.

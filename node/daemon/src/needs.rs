@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use skep_api::{Caller, Digest, Error, ErrorKind, ImageInfo, Pruning, Records, Result};
+use skep_api::{Caller, Digest, Error, ErrorKind, ImageInfo, Result};
 use skep_wire::from_status;
 use skep_wire::pb::volume_removals_client::VolumeRemovalsClient;
 use skep_wire::pb::{self, Dependent, ResourceKind};
@@ -172,7 +172,7 @@ impl Swarm {
         let (volumes, name) = (self.volume_store().await?, &request.name);
         let volume = volumes.inspect(name)?;
         if volume.anonymous_of.is_none() && volume.used_by.is_empty() {
-            match self.check_volume_removal(by, removal(name, request.force), None).await {
+            match self.check_volume_removal(by, removal(name, request.force)).await {
                 Err(error) if request.force && error.kind == ErrorKind::Unavailable => {}
                 checked => checked?,
             }
@@ -184,8 +184,8 @@ impl Swarm {
     pub(crate) async fn prune_volume(&self, name: &str) -> Result<()> {
         let volumes = self.volume_store().await?;
         if volumes.inspect(name)?.anonymous_of.is_none() {
-            let request = removal(name, false);
-            self.check_volume_removal(Caller::Local, request, Some(Pruning::default())).await?;
+            let request = pb::CheckVolumeRemovalRequest { is_prune: true, ..removal(name, false) };
+            self.check_volume_removal(Caller::Local, request).await?;
         }
         Ok(volumes.remove(name).await?)
     }
@@ -194,11 +194,10 @@ impl Swarm {
         &self,
         by: Caller,
         request: pb::CheckVolumeRemovalRequest,
-        pruning: Option<Pruning>,
     ) -> Result<()> {
         use tonic::Code::{FailedPrecondition, PermissionDenied};
 
-        let name = request.name.clone();
+        let (name, is_named) = (request.name.clone(), !request.is_prune);
         let unconfirmed = |why: &str| {
             Error::new(ErrorKind::Unavailable, format!("remove {name}: {why}")).hint(format!(
                 "a service may need it; try again, or run `skep volume rm --force {name}`"
@@ -212,18 +211,14 @@ impl Swarm {
         if let Some(manager) = self.manager().await {
             let is_current = self.catch_up(REMOVAL_WAIT_MAX).await;
             // `--force` does not override a refusal that this manager knows of.
-            if is_current || pruning.is_none() {
-                manager.check_volume_removal(by, (&request, node), pruning.as_ref())?;
+            if is_current || is_named {
+                manager.check_volume_removal(by, (&request, node))?;
             }
             // Before a prune, the leader also asks the node with the current copy.
-            if !is_current || pruning.is_none() {
+            if !is_current || is_named {
                 return is_current.then_some(()).ok_or_else(no_answer);
             }
         }
-        let (mut records, is_named) = (Records::default(), pruning.is_none());
-        pruning.iter().for_each(|pruning| records.put(pruning));
-        let mut request = tonic::Request::new(request);
-        skep_wire::attach_records(request.metadata_mut(), &records)?;
         let mut leader = VolumeRemovalsClient::new(channel);
         let call = Box::pin(leader.check_volume_removal(request));
         match tokio::time::timeout(REMOVAL_WAIT_MAX, call).await {
@@ -238,5 +233,5 @@ impl Swarm {
 }
 
 fn removal(name: &str, force: bool) -> pb::CheckVolumeRemovalRequest {
-    pb::CheckVolumeRemovalRequest { name: name.to_owned(), force }
+    pb::CheckVolumeRemovalRequest { name: name.to_owned(), force, is_prune: false }
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use futures_util::future::BoxFuture;
-use skep_api::{Caller, Digest, Error, Id, ImageInfo, Node, Pruning, Result, SecretBytes, Service};
+use skep_api::{Caller, Digest, Error, Id, ImageInfo, Node, Result, SecretBytes, Service};
 use skep_images::{Auth, ImageStore, Resolved};
 use skep_wire::pb;
 use tokio::io::AsyncRead;
@@ -141,7 +141,6 @@ pub trait LocalManager: Send + Sync {
         &self,
         caller: Caller,
         volume: (&pb::CheckVolumeRemovalRequest, Id<Node>),
-        pruning: Option<&Pruning>,
     ) -> Result<()>;
     /// The dependents that `caller` may see. `image` is set if the request names one on `node`.
     fn dependents(

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use skep_api::{Caller, Error, ErrorKind, Id, MarkedEnd, Result, Task};
+use skep_api::{Caller, Error, ErrorKind, Id, Result, Task};
 use skep_wire::{pb, to_status};
 use skep_worker::TaskFile;
 use tokio::sync::mpsc;
@@ -67,8 +67,6 @@ pub(crate) async fn put_file(
     request: Request<Streaming<pb::PutFileRequest>>,
 ) -> std::result::Result<u64, Status> {
     let refused = |error: Error| to_status(&error);
-    let records = skep_wire::records_of(request.metadata()).map_err(refused)?;
-    let marks_end = records.get::<MarkedEnd>().map_err(refused)?.is_some();
     let mut stream = request.into_inner();
     let first = stream.message().await?.unwrap_or_default();
     let _copy = admit_copy(swarm, caller, &first.task).await.map_err(refused)?;
@@ -80,10 +78,9 @@ pub(crate) async fn put_file(
         bytes += data.len() as u64;
         file.write(data.into()).await.map_err(refused)?;
         match stream.message().await? {
-            Some(next) if marks_end && next.data.is_empty() => break,
+            Some(next) if next.data.is_empty() => break,
             Some(next) => data = next.data,
-            None if marks_end => return Err(refused(Error::invalid("the upload ended early"))),
-            None => break,
+            None => return Err(refused(Error::invalid("the upload ended early"))),
         }
     }
     file.finish().await.map(|()| bytes).map_err(refused)

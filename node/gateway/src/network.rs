@@ -118,7 +118,7 @@ pub(crate) async fn remove(
     State(api): State<Api>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, Failure> {
-    api.control().remove_network(pb::ByName { name }).await?;
+    api.control().remove_network(pb::RemoveNetworkRequest { name, is_prune: false }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -139,8 +139,7 @@ pub(crate) async fn prune(
         if !spared.is_empty() && skep_api::has_labels(&network.spec.labels, &spared) {
             continue;
         }
-        let mut removal = tonic::Request::new(pb::ByName { name: network.id.to_string() });
-        skep_wire::add_record(removal.metadata_mut(), &skep_api::Pruning::default())?;
+        let removal = pb::RemoveNetworkRequest { name: network.id.to_string(), is_prune: true };
         match api.control().remove_network(removal).await {
             Ok(_) => deleted.push(network.spec.name),
             // It has a dependent.

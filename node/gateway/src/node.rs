@@ -62,7 +62,7 @@ pub(crate) async fn update(
 ) -> Result<Response, Failure> {
     let (version, spec) = (version(&params, "node")?, given.read()?);
     let request = pb::UpdateNodeRequest { id, version, spec: Some(spec) };
-    Ok(warned(&api.control().update_node(request).await?))
+    Ok(warned(&api.control().update_node(request).await?.get_ref().warnings))
 }
 
 /// `DELETE /nodes/{id}`
@@ -72,13 +72,14 @@ pub(crate) async fn remove(
     params: Params,
 ) -> Result<Response, Failure> {
     let force = flag(&params, "force");
-    Ok(warned(&api.control().remove_node(pb::RemoveNodeRequest { id, force }).await?))
+    let removed = api.control().remove_node(pb::RemoveNodeRequest { id, force }).await?;
+    Ok(warned(&removed.get_ref().warnings))
 }
 
 /// Docker's empty response, or a body with `Warnings` if there are any. Its client ignores the body.
-pub(crate) fn warned<T>(response: &tonic::Response<T>) -> Response {
-    match skep_wire::warnings_of(response) {
-        warnings if warnings.is_empty() => ().into_response(),
+pub(crate) fn warned(warnings: &[String]) -> Response {
+    match warnings {
+        [] => ().into_response(),
         warnings => axum::Json(serde_json::json!({ "Warnings": warnings })).into_response(),
     }
 }

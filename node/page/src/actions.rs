@@ -189,7 +189,7 @@ async fn change_node(api: &Api, name: &str, change: impl Fn(&mut NodeSpec)) -> R
     };
     let updated =
         api.control().update_node(request).await.map_err(|status| from_status(&status))?;
-    Ok(skep_wire::warnings_of(&updated))
+    Ok(updated.into_inner().warnings)
 }
 
 #[cfg(test)]

@@ -77,12 +77,8 @@ pub(crate) async fn deploy(
     Json(deploy): Json<Deploy>,
 ) -> std::result::Result<Json<Deployed>, Failure> {
     let (request, mut warnings) = request(deploy, tenant_variables(&api).await)?;
-    let deploy = request.deploy.clone().unwrap_or_default();
-    let stack = deploy.stack.clone();
-    let answer = match request.expires.as_str() {
-        "" => api.control().deploy_stack(deploy).await,
-        _ => api.stack_expiries().deploy_expiring_stack(request).await,
-    };
+    let stack = request.stack.clone();
+    let answer = api.control().deploy_stack(request).await;
     let answer = answer.map_err(|status| from_status(&status))?;
     let pb::DeployStackResponse { actions, warnings: further } = answer.into_inner();
     warnings.extend(further);
@@ -101,11 +97,11 @@ pub(crate) fn starter(
     let stack = Tenant::NAME_PLACEHOLDER.to_owned();
     let (converted, warnings) =
         request(Deploy { stack, compose, files: BTreeMap::new(), then: Then::Deploy }, env)?;
-    if !converted.expires.is_empty() {
+    if converted.expires.is_some() {
         return Err(Error::invalid("a starter cannot have `x-skep.expires`")
             .hint("it ends with its tenant; set the visitors' time instead"));
     }
-    Ok((converted.deploy.unwrap_or_default(), warnings))
+    Ok((converted, warnings))
 }
 
 /// The variables of the caller's tenant.
@@ -125,7 +121,7 @@ async fn tenant_variables(api: &Api) -> BTreeMap<String, String> {
 fn request(
     deploy: Deploy,
     env: BTreeMap<String, String>,
-) -> Result<(pb::DeployExpiringStackRequest, Vec<String>)> {
+) -> Result<(pb::DeployStackRequest, Vec<String>)> {
     let Deploy { stack, compose, files, then } = deploy;
     let files = Files::decode(files)?;
     let source = SourceFile { name: "compose.yml", text: &compose };
@@ -152,11 +148,11 @@ fn request(
         services: spec.services.iter().map(Into::into).collect(),
         external_networks: spec.external_networks,
         dry_run: then == Then::Tell,
+        expires: loaded.project.expires()?.filter(|it| !it.is_empty()).map(str::to_owned),
         ..Default::default()
     };
     let warnings = loaded.warnings.iter().map(|warning| warning.to_string().trim().to_owned());
-    let expires = loaded.project.expires()?.unwrap_or_default().to_owned();
-    Ok((pb::DeployExpiringStackRequest { deploy: Some(request), expires }, warnings.collect()))
+    Ok((request, warnings.collect()))
 }
 
 #[cfg(test)]

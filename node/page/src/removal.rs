@@ -81,10 +81,10 @@ async fn call(api: &Api, kind: Kind, name: String) -> std::result::Result<Vec<St
         Kind::Config => drop(api.control().remove_config(pb::ByName { name }).await?),
         Kind::Image => drop(api.node().remove_image(pb::ImageByName { name, force }).await?),
         Kind::Invitation => drop(api.invitations().remove_invitation(pb::ByName { name }).await?),
-        Kind::Network => drop(api.control().remove_network(pb::ByName { name }).await?),
+        Kind::Network => drop(api.control().remove_network(pb::RemoveNetworkRequest { name, is_prune: false }).await?),
         Kind::Node => {
             let request = pb::RemoveNodeRequest { id: name, force };
-            return Ok(skep_wire::warnings_of(&api.control().remove_node(request).await?));
+            return Ok(api.control().remove_node(request).await?.into_inner().warnings);
         }
         Kind::Secret => drop(api.control().remove_secret(pb::ByName { name }).await?),
         Kind::Service => drop(api.control().remove_service(pb::ByName { name }).await?),

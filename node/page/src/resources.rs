@@ -67,8 +67,8 @@ pub(crate) async fn create_secret(
     content: Bytes,
 ) -> Result<Json<Done>, Failure> {
     let spec = pb::SecretSpec { name, data: content.into(), ..Default::default() };
-    let created = api.control().create_secret(spec).await.map_err(refused)?;
-    Ok(Json(Done { warnings: skep_wire::warnings_of(&created) }))
+    api.control().create_secret(spec).await.map_err(refused)?;
+    Ok(Json(Done { warnings: Vec::new() }))
 }
 
 /// The dates at which stacks are removed.

@@ -23,10 +23,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use skep_api::membership::START_ID_HEADER;
-use skep_api::{
-    Assignments, ErrorCode, Id, Leaving, LoadMetric, Node, NodeCondition, NodeDescription,
-    WritesRefused,
-};
+use skep_api::{Assignments, ErrorCode, Id, LoadMetric, Node, NodeCondition, NodeDescription};
 use skep_wire::pb::dispatcher_client::DispatcherClient;
 use skep_wire::{ANSWER_BYTES_MAX, SecretOpener, Unpacker, WireError, from_status, pb};
 use skep_worker_core::Contact;
@@ -125,12 +122,8 @@ impl Line {
             Parting::Returns => true,
         };
         let Some(session_id) = self.set(None) else { return };
-        let mut request = tonic::Request::new(pb::GoodbyeRequest { session_id, returns });
-        if self.is_leaving.load(Ordering::Relaxed)
-            && let Err(error) = skep_wire::add_record(request.metadata_mut(), &Leaving::default())
-        {
-            tracing::warn!(%error, "cannot tell the managers that this node leaves");
-        }
+        let leaves = self.is_leaving.load(Ordering::Relaxed);
+        let request = pb::GoodbyeRequest { session_id, returns, leaves };
         if let Err(error) = answer(self.client.clone().goodbye(request)).await {
             tracing::warn!(%error, "cannot notify the managers of the shutdown");
         }
@@ -411,9 +404,7 @@ impl<E: Engine> Agent<E> {
                 () = self.detours.rejected(session) => return Err(SessionError::TimedOut),
             };
             self.detours.responded();
-            let refusal =
-                skep_wire::records_of(beat.metadata()).and_then(|it| it.get::<WritesRefused>());
-            self.ends.reports.set_refuses_writes(matches!(refusal, Ok(Some(_))));
+            self.ends.reports.set_refuses_writes(beat.get_ref().refuses_writes);
             // One slow response must not delay the next detour much.
             round_trip = sent_at.elapsed().min(round_trip * 2 + current.session().ping_after());
             let period = Duration::from_nanos(beat.get_ref().period_ns).max(HEARTBEAT_PERIOD_MIN);

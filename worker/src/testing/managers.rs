@@ -177,7 +177,7 @@ impl Dispatcher for Served {
         if self.0.ignores_heartbeats.load(Ordering::SeqCst) {
             std::future::pending::<()>().await;
         }
-        Ok(Response::new(pb::HeartbeatResponse { period_ns: 50_000_000 }))
+        Ok(Response::new(pb::HeartbeatResponse { period_ns: 50_000_000, refuses_writes: false }))
     }
 
     async fn assign(

@@ -354,9 +354,9 @@ impl SavedStack<'_> {
                     let plan = Box::pin(self.volume(client, name, backup)).await;
                     let Some(mut plan) = self.or_abandon("volume", name, plan)? else { continue };
                     let others = holders.iter().filter(|it| *it != node);
-                    plan.separate.nodes.extend(others.map(|it| current.get(it).unwrap_or(it)));
+                    plan.separate.extend(others.map(|it| current.get(it).unwrap_or(it)));
                     let earlier = plans.iter().filter(|it| it.name == *name);
-                    plan.separate.nodes.extend(earlier.map(|it| it.node));
+                    plan.separate.extend(earlier.map(|it| it.node));
                     if displaced.is_none() || plans.iter().any(|it| plan.has_destination_of(it)) {
                         return Err(several_backups(name));
                     }

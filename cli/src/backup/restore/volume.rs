@@ -18,12 +18,10 @@ use std::fs::File;
 use std::io::{self, Seek};
 
 use futures_util::StreamExt;
-use skep_api::{Id, Node, NodeState, Records, Time};
-use skep_backup::VolumeIntent;
+use skep_api::{Id, Node, NodeState, Time};
 use skep_backup::layout::{Snapshot, Subject};
-use skep_backup::volume::{SaveReplaced, SeparateVolumes};
 use skep_wire::pb;
-use tonic::metadata::{MetadataMap, MetadataValue};
+use skep_wire::pb::restore_volume_request::Intent;
 
 use super::Step;
 use crate::backup::lineage;
@@ -39,8 +37,9 @@ pub(super) struct VolumePlan {
     backup: (String, Snapshot),
     pub(super) name: String,
     pub(super) node: Id<Node>,
-    pub(super) separate: SeparateVolumes,
-    intent: VolumeIntent,
+    /// The nodes of other replicas' volumes of that name, whose tasks do not follow this copy.
+    pub(super) separate: BTreeSet<Id<Node>>,
+    intent: Intent,
     /// The moves from which the node was chosen.
     moves: BTreeMap<Id<Node>, Id<Node>>,
 }
@@ -76,7 +75,7 @@ impl VolumePlan {
         check.services = services.to_vec();
         client.volume_moves().check_volume_restore(check).await?;
         let copy = copies.iter().find(|copy| copy.node == chosen.id.to_string());
-        let intent = if copy.is_some() { VolumeIntent::Replace } else { VolumeIntent::Create };
+        let intent = if copy.is_some() { Intent::Replace } else { Intent::Create };
         let mut users = BTreeSet::new();
         for task in copy.iter().flat_map(|copy| &copy.used_by) {
             let task = client.control().get_task(pb::ByName { name: task.clone() }).await?;
@@ -99,7 +98,7 @@ impl VolumePlan {
             backup: (set.to_owned(), snapshot.clone()),
             name: name.to_owned(),
             node: chosen.id,
-            separate: SeparateVolumes::default(),
+            separate: BTreeSet::new(),
             intent,
             moves,
         })
@@ -148,30 +147,25 @@ impl VolumePlan {
             return Err(CliError::new(format!("volume {} has moved meanwhile", self.name))
                 .hint("run the command again"));
         }
-        let mut metadata = MetadataMap::new();
-        metadata.insert(VolumeIntent::HEADER, MetadataValue::from_static(self.intent.name()));
-        let mut records = save.map_or_else(Records::default, SaveReplaced::records);
-        records.put(&self.separate);
-        skep_wire::attach_records(&mut metadata, &records)?;
-        let (name, node) = (self.name.clone(), self.node.to_string());
-        let message = move |data: Vec<u8>| {
-            let (name, lost_node) = (name.clone(), node.clone());
-            pb::RestoreVolumeRequest { name, lost_node, last: data.is_empty(), data }
+        let header = pb::RestoreVolumeRequest {
+            name: self.name.clone(),
+            lost_node: self.node.to_string(),
+            intent: self.intent.into(),
+            saves_replaced: save.is_some(),
+            undo_ns: save.flatten().map(Time::as_nanos),
+            separate_nodes: self.separate.iter().map(Id::to_string).collect(),
+            ..Default::default()
         };
+        let message = move |data: Vec<u8>| pb::RestoreVolumeRequest { last: data.is_empty(), data, ..header.clone() };
         let mut backups = client.backups();
         let restored = upload(
             move |output| io::copy(&mut archive, output).map(drop),
-            |pieces| async move {
-                let mut request = tonic::Request::new(pieces.map(message));
-                *request.metadata_mut() = metadata;
-                let response = backups.restore_volume(request).await?;
-                Ok(tonic::Response::new(response.into_parts().0))
-            },
+            |pieces| async move { backups.restore_volume(pieces.map(message)).await },
         );
-        let saved = skep_wire::records_of(&restored.await?)?.get::<SaveReplaced>()?;
+        let undo_ns = restored.await?.undo_ns;
         Box::pin(lineage::settle(client, self.destination())).await;
         out::line(&format!("Restored volume {}.", self.name))?;
-        Ok(saved.and_then(|it| it.time))
+        Ok(undo_ns.map(Time::from_nanos))
     }
 }
 

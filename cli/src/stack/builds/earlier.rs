@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{ImageSettings, Reference, Service};
+use skep_api::{Reference, Service};
 use skep_build::LocalDisk;
 use skep_build::stack::earlier::{LABEL, is_newly_named, is_undecided, keep, keep_following};
 use skep_compose::Build;
@@ -104,7 +104,5 @@ async fn earlier_build(
 /// Whether the image has a Dockerfile's settings, if the node can tell.
 async fn settings(client: &Client, image: &str) -> Option<bool> {
     let request = pb::ImageByName { name: image.to_owned(), force: false };
-    let response = client.node().get_image(request).await.ok()?;
-    let records = skep_wire::records_of(response.metadata()).ok()?;
-    Some(records.get::<ImageSettings>().ok()??.has_dockerfile)
+    client.node().get_image(request).await.ok()?.into_inner().has_dockerfile
 }

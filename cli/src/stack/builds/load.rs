@@ -138,7 +138,7 @@ async fn load(
 /// The node's image of that name. The upload reports any error.
 pub(super) async fn loaded_image(client: &Client, tag: &str) -> Option<pb::Image> {
     let request = pb::ImageByName { name: tag.to_owned(), force: false };
-    client.node().get_image(request).await.ok().map(tonic::Response::into_inner)
+    client.node().get_image(request).await.ok()?.into_inner().image
 }
 
 fn has_content(image: &pb::Image, artifact: &Artifact) -> bool {

@@ -8,9 +8,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use skep_api::{Digest, Records};
+use skep_api::{Digest};
 use skep_build::{BuildFiles, KnownInterpreter, digest_of};
-use skep_images::UpcomingInterpreter;
 use skep_wire::pb;
 
 use super::load::loaded_image;
@@ -46,7 +45,8 @@ pub(super) async fn send_all(client: &Client, files: &BuildFiles, tags: &[&str])
                 digests.insert(path.clone(), digest(&path).await);
             }
             if let Some(component) = digests[&path] {
-                let _ = send(client, &path, UpcomingInterpreter { component, is_guess }).await;
+                let component = component.to_string();
+                let _ = send(client, &path, pb::UpcomingInterpreter { component, is_guess }).await;
             }
         }
     }
@@ -59,12 +59,10 @@ async fn digest(path: &Path) -> Option<Digest> {
 }
 
 /// The daemon responds at once if it does not need it. An older one refuses an image without a name.
-async fn send(client: &Client, path: &Path, upcoming: UpcomingInterpreter) -> CliResult<()> {
+async fn send(client: &Client, path: &Path, upcoming: pb::UpcomingInterpreter) -> CliResult<()> {
     let chunks = image::chunks(Box::new(tokio::fs::File::open(path).await?));
     let messages = chunks.map(|data| pb::LoadImageRequest { data, ..Default::default() });
-    let (mut request, mut records) = (tonic::Request::new(messages), Records::default());
-    records.put(&upcoming);
-    skep_wire::attach_records(request.metadata_mut(), &records)?;
-    client.node().load_image(request).await?;
+    let first = pb::LoadImageRequest { upcoming: Some(upcoming), ..Default::default() };
+    client.node().load_image(futures_util::stream::iter([first]).chain(messages)).await?;
     Ok(())
 }

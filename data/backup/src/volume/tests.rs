@@ -114,9 +114,6 @@ fn the_formats_are_pinned() {
     let offset = file.len() - 9;
     file[offset] ^= 1;
     assert_eq!(ChunkIndex::decode(&file), None);
-
-    let records = SaveReplaced::records(Some(Time::from_nanos(5)));
-    assert_eq!(records.encode(), br#"{"save-replaced":{"time":5}}"#);
 }
 
 #[test]

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use skep_api::{BackupPlan, Error, ErrorKind, Id, Records, Result, StoreRecord, Time};
-use skep_backup::volume::{Flaws, SaveReplaced};
+use skep_api::{BackupPlan, Error, ErrorKind, Id, Result, StoreRecord, Time};
+use skep_backup::volume::Flaws;
 use skep_backup::{Encryptor, PublicKey};
 use skep_wire::pb::backup_broker_client::BackupBrokerClient;
 use skep_wire::pb::backup_coverage_client::BackupCoverageClient;
@@ -125,7 +125,7 @@ impl BackupClient {
     /// Waits for a slot, and starts a new generation of a store.
     pub(crate) async fn snapshot(&self, store: Id<StoreRecord>) -> Result<Upload> {
         let header = pb::BackupUpload { store: store.to_string(), ..Default::default() };
-        self.start(&self.0.snapshots, header, Records::default()).await
+        self.start(&self.0.snapshots, header).await
     }
 
     /// Waits for a slot, and starts a log of a generation. Sequence numbers count from 1, and a
@@ -138,7 +138,7 @@ impl BackupClient {
     ) -> Result<Upload> {
         let (store, generation) = (store.to_string(), generation.0.clone());
         let header = pb::BackupUpload { store, generation, sequence, ..Default::default() };
-        self.start(&self.0.logs, header, Records::default()).await
+        self.start(&self.0.logs, header).await
     }
 
     /// Waits for a slot, and starts a volume's snapshot. Its generation tells whether the leader
@@ -150,9 +150,8 @@ impl BackupClient {
         is_undo: bool,
     ) -> Result<Upload> {
         let (volume, generation) = (name.to_owned(), base.unwrap_or_default().to_owned());
-        let header = pb::BackupUpload { volume, generation, ..Default::default() };
-        let records = if is_undo { SaveReplaced::records(None) } else { Records::default() };
-        self.start(&self.0.snapshots, header, records).await
+        let header = pb::BackupUpload { volume, generation, is_undo, ..Default::default() };
+        self.start(&self.0.snapshots, header).await
     }
 
     /// Keeps a volume's uploads in the order of its receipts.
@@ -223,7 +222,6 @@ impl BackupClient {
         &self,
         slots: &Arc<Semaphore>,
         header: pb::BackupUpload,
-        records: Records,
     ) -> Result<Upload> {
         let slot = slots.clone().acquire_owned().await.map_err(unavailable)?;
         let (set, key) = self.destination()?;
@@ -231,8 +229,7 @@ impl BackupClient {
         let (messages, queued) = mpsc::channel(1);
         messages.send(pb::BackupUpload { set, ..header }).await.map_err(unavailable)?;
         let mut leader = self.0.leader.clone();
-        let mut request = Request::new(ReceiverStream::new(queued));
-        skep_wire::attach_records(request.metadata_mut(), &records)?;
+        let request = Request::new(ReceiverStream::new(queued));
         let accept = async move {
             let responses = leader.upload_backup(request).await;
             let responses = Mutex::new(responses.map_err(|it| from_status(&it))?.into_inner());

@@ -6,8 +6,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
-use skep_api::{Digest, ImageInfo, Record};
+use skep_api::{Digest, ImageInfo};
 use tokio::io::AsyncRead;
 use wasmparser::BinaryReader;
 
@@ -18,41 +17,9 @@ use crate::released::INTERPRETER_MARKS;
 
 /// The custom section with which an interpreter begins.
 const SECTION: &str = "skep-interpreter";
-/// Any image can claim a description, and a record's size is limited.
+/// Any image can claim a description, which every list of images repeats.
 const DESCRIPTION_BYTES_MAX: usize = 48;
 const CHUNK_BYTES: u64 = 1 << 20;
-/// As many as in an image's ID.
-const PREFIX_DIGITS: usize = 12;
-
-/// Sent beside a list of images: each description, and how its components' digests begin.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ImageInterpreters(BTreeMap<String, BTreeSet<String>>);
-
-impl Record for ImageInterpreters {
-    const KIND: &'static str = "image-interpreters";
-}
-
-impl ImageInterpreters {
-    /// The description of a component, if it is an interpreter.
-    pub fn of(&self, component: &str) -> Option<&str> {
-        let prefix = component.trim_start_matches("sha256:").get(..PREFIX_DIGITS)?;
-        self.0.iter().find(|(_, prefixes)| prefixes.contains(prefix)).map(|(text, _)| &text[..])
-    }
-}
-
-/// Sent beside the upload of an image without a name: it is only the interpreter of an image that is
-/// still being built.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UpcomingInterpreter {
-    /// The digest of the upload.
-    pub component: Digest,
-    /// Whether the app's native packages may yet need another interpreter.
-    pub is_guess: bool,
-}
-
-impl Record for UpcomingInterpreter {
-    const KIND: &'static str = "upcoming-interpreter";
-}
 
 /// The `file` among the interpreters that a release has installed with `binary`.
 pub fn installed_interpreter(binary: &Path, file: &str) -> Option<PathBuf> {
@@ -78,18 +45,14 @@ impl ImageStore {
         Ok(file)
     }
 
-    /// The interpreters of those of `images` that are here.
-    pub async fn interpreters(&self, images: &[ImageInfo]) -> ImageInterpreters {
+    /// The descriptions of the interpreters of those of `images` that are here, by component.
+    pub async fn interpreters(&self, images: &[ImageInfo]) -> BTreeMap<String, String> {
         let index = self.inner.index();
         let images = images.iter().filter_map(|image| index.images.get(&Key(image.digest)));
         let components: BTreeSet<Digest> =
             images.filter(|image| image.base.is_some()).map(|image| image.component.0).collect();
         on_files(&self.inner, move |inner| {
-            let mut all = ImageInterpreters::default();
-            for component in components {
-                let prefix = component.hex()[..PREFIX_DIGITS].to_owned();
-                all.0.entry(inner.description(component)).or_default().insert(prefix);
-            }
+            let all = components.into_iter().map(|it| (it.to_string(), inner.description(it))).collect();
             let present: BTreeSet<_> = index.images.values().map(|it| it.component.0).collect();
             inner.descriptions.lock().retain(|component, _| present.contains(component));
             all
@@ -163,21 +126,5 @@ mod tests {
         ] {
             assert_eq!(describe(&component[..]).unwrap(), expected);
         }
-    }
-
-    #[test]
-    fn an_upcoming_interpreter_keeps_its_json() {
-        let record = UpcomingInterpreter { component: Digest([0; 32]), is_guess: true };
-        let json = format!(r#"{{"component":"sha256:{}","is_guess":true}}"#, "0".repeat(64));
-        assert_eq!(serde_json::to_string(&record).unwrap(), json);
-    }
-
-    #[test]
-    fn the_record_keeps_its_json() {
-        let json = r#"{"Python 3.14.0":["0123456789ab"]}"#;
-        let record: ImageInterpreters = serde_json::from_str(json).unwrap();
-        assert_eq!(record.of("sha256:0123456789abcdef"), Some("Python 3.14.0"));
-        assert_eq!(record.of("sha256:ff23456789abcdef"), None);
-        assert_eq!(serde_json::to_string(&record).unwrap(), json);
     }
 }

@@ -27,12 +27,11 @@ impl Inner {
     pub(super) async fn create_invitation(
         &self,
         request: pb::CreateInvitationRequest,
-        upstreams: &[String],
     ) -> Result<pb::CreateInvitationResponse> {
         crate::timekeeper::catch_up(&self.group).await;
         let now = self.group.reader().clock.now();
         let name = if request.name.is_empty() { names::random() } else { request.name.clone() };
-        let invitation = parse(&request)?;
+        let (invitation, upstreams) = (parse(&request)?, &request.upstreams);
         let starter = request.starter.as_ref().map(starter::encode).transpose()?;
         let admit = |view: &View| {
             let change = invitation.admit(view, &name, &request.expires, now)?;
@@ -239,7 +238,7 @@ impl pb::invitations_server::Invitations for Control {
         request: Request<pb::CreateInvitationRequest>,
     ) -> RpcResult<pb::CreateInvitationResponse> {
         let control = self.current_for_caller(request.extensions(), "CreateInvitation").await?;
-        answer(Box::pin(control.0.create_invitation(request.into_inner(), &[])).await)
+        answer(Box::pin(control.0.create_invitation(request.into_inner())).await)
     }
 
     async fn list_invitations(

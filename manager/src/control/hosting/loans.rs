@@ -45,18 +45,6 @@ impl LoanService {
 
 #[skep_async_impl::async_impl]
 impl Loans for LoanService {
-    async fn create_lending_invitation(
-        &self,
-        request: Request<pb::CreateLendingInvitationRequest>,
-    ) -> RpcResult<pb::CreateInvitationResponse> {
-        let control =
-            self.control.current_for_caller(request.extensions(), "CreateInvitation").await?;
-        let pb::CreateLendingInvitationRequest { invitation, upstreams, .. } = request.into_inner();
-        answer(
-            Box::pin(control.0.create_invitation(invitation.unwrap_or_default(), &upstreams)).await,
-        )
-    }
-
     async fn update_loan(
         &self,
         request: Request<pb::UpdateLoanRequest>,

@@ -160,17 +160,6 @@ impl pb::shared_images_server::SharedImages for Control {
 
 #[skep_async_impl::async_impl]
 impl pb::stack_expiries_server::StackExpiries for Control {
-    async fn deploy_expiring_stack(
-        &self,
-        request: Request<pb::DeployExpiringStackRequest>,
-    ) -> RpcResult<pb::DeployStackResponse> {
-        let control = self.current_for_caller(request.extensions(), "DeployStack").await?;
-        let (metadata, _, pb::DeployExpiringStackRequest { deploy, expires }) =
-            request.into_parts();
-        crate::timekeeper::catch_up(&self.0.group).await;
-        control.0.deploy_from(&metadata, deploy.unwrap_or_default(), Some(&expires)).await
-    }
-
     async fn list_stack_expiries(
         &self,
         request: Request<pb::ListStackExpiriesRequest>,

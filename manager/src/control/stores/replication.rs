@@ -10,7 +10,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use prost::Message;
 use skep_api::{Error, ErrorKind, Id, Node, NodeState, Result, StoreHome, StoreRecord};
 use skep_manager_core::{StoreName, View, replication};
-use skep_wire::{pb, to_status, with_warnings, Job};
+use skep_wire::{pb, to_status, Job};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
@@ -147,7 +147,7 @@ impl StoreService {
             Error::new(ErrorKind::Unavailable, message)
                 .hint("see its log and `skep store ls`; if it has failed, run this command again")
         })?;
-        Ok(with_warnings(pb::RecoverStoresResponse { node_name }, &warnings))
+        Ok(Response::new(pb::RecoverStoresResponse { node_name, warnings }))
     }
 
     /// The copies on `nodes`, and a warning for each node that gave no result.

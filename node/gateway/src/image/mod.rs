@@ -62,7 +62,8 @@ pub(crate) async fn get(
 
 async fn find(api: &Api, name: &str) -> Result<ImageInfo, Failure> {
     let request = pb::ImageByName { name: name.to_owned(), force: false };
-    Ok(ImageInfo::try_from(api.node().get_image(request).await?.into_inner())?)
+    let image = api.node().get_image(request).await?.into_inner().image;
+    Ok(ImageInfo::try_from(image.unwrap_or_default())?)
 }
 
 /// The one layer of an image: its component.

@@ -96,7 +96,8 @@ pub(crate) async fn leave(
     params: Params,
 ) -> Result<axum::response::Response, Failure> {
     let force = flag(&params, "force");
-    Ok(crate::node::warned(&api.node().leave_swarm(pb::LeaveSwarmRequest { force }).await?))
+    let left = api.node().leave_swarm(pb::LeaveSwarmRequest { force }).await?;
+    Ok(crate::node::warned(&left.get_ref().warnings))
 }
 
 /// `POST /swarm/update`: settings go first, so that a stale version rotates nothing.

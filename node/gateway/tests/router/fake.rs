@@ -141,7 +141,7 @@ impl Fake {
         Ok(self.root.clone())
     }
 
-    fn update_node(&self, asked: pb::UpdateNodeRequest) -> Result<pb::Node, Status> {
+    fn update_node(&self, asked: pb::UpdateNodeRequest) -> Result<pb::UpdateNodeResponse, Status> {
         let node = find("node", &self.nodes, &asked.id, |node| (&node.id, hostname(node)))?;
         let spec = asked.spec.unwrap_or_default();
         if spec.role() == pb::NodeRole::Worker {
@@ -149,17 +149,17 @@ impl Fake {
             return Err(Status::failed_precondition(text));
         }
         self.asked.note(format!("node of {}: {:?}", asked.version, spec.availability()));
-        Ok(node)
+        Ok(pb::UpdateNodeResponse { node: Some(node), warnings: Vec::new() })
     }
 
-    fn remove_node(&self, asked: pb::RemoveNodeRequest) -> Result<pb::Removed, Status> {
+    fn remove_node(&self, asked: pb::RemoveNodeRequest) -> Result<pb::RemoveNodeResponse, Status> {
         find("node", &self.nodes, &asked.id, |node| (&node.id, hostname(node)))?;
         if !asked.force {
             let text = format!("node {} is not down and can't be removed", asked.id);
             return Err(Status::failed_precondition(text));
         }
         self.asked.note(format!("remove node {}", asked.id));
-        Ok(pb::Removed::default())
+        Ok(pb::RemoveNodeResponse::default())
     }
 
     fn init_swarm(&self, asked: pb::InitSwarmRequest) -> Result<pb::InitSwarmResponse, Status> {
@@ -289,12 +289,13 @@ impl Fake {
     }
 
     fn list_images(&self, _: pb::ListImagesRequest) -> Result<pb::ListImagesResponse, Status> {
-        Ok(pb::ListImagesResponse { images: self.images.clone() })
+        Ok(pb::ListImagesResponse { images: self.images.clone(), ..Default::default() })
     }
 
-    fn get_image(&self, asked: pb::ImageByName) -> Result<pb::Image, Status> {
+    fn get_image(&self, asked: pb::ImageByName) -> Result<pb::GetImageResponse, Status> {
         let image = self.images.iter().find(|image| image.tags.contains(&asked.name)).cloned();
-        image.ok_or_else(|| Status::not_found(format!("No such image: {}", asked.name)))
+        let image = image.ok_or_else(|| Status::not_found(format!("No such image: {}", asked.name)))?;
+        Ok(pb::GetImageResponse { image: Some(image), has_dockerfile: None })
     }
 
     fn list_dependents(
@@ -377,8 +378,8 @@ serves! {
         rotate_unlock_key(RotateUnlockKeyRequest) -> UnlockKey,
         get_root_ca(GetRootCaRequest) -> RootCaState,
         rotate_root_ca(RotateRootCaRequest) -> RootCaState,
-        update_node(UpdateNodeRequest) -> Node,
-        remove_node(RemoveNodeRequest) -> Removed,
+        update_node(UpdateNodeRequest) -> UpdateNodeResponse,
+        remove_node(RemoveNodeRequest) -> RemoveNodeResponse,
         list_services(ListRequest) -> ListServicesResponse,
         get_service(ByName) -> Service,
         list_tasks(ListTasksRequest) -> ListTasksResponse,
@@ -401,7 +402,7 @@ serves! {
         update_config(pb::UpdateConfigRequest) -> pb::Config,
         remove_config(pb::ByName) -> pb::Removed,
         create_network(pb::NetworkSpec) -> pb::Created,
-        remove_network(pb::ByName) -> pb::Removed,
+        remove_network(pb::RemoveNetworkRequest) -> pb::Removed,
     }
     refuses {
         explain(pb::ByName) -> pb::ExplainResponse,
@@ -438,7 +439,7 @@ serves! {
         leave_swarm(LeaveSwarmRequest) -> LeaveSwarmResponse,
         unlock_swarm(UnlockSwarmRequest) -> UnlockSwarmResponse,
         list_images(ListImagesRequest) -> ListImagesResponse,
-        get_image(ImageByName) -> Image,
+        get_image(ImageByName) -> GetImageResponse,
         list_volumes(ListVolumesRequest) -> ListVolumesResponse,
         list_dependents(ListDependentsRequest) -> ListDependentsResponse,
         task_usage(TaskById) -> TaskUsageResponse,

@@ -29,10 +29,10 @@ enum Rule {
 /// The rule for each method. A method that is missing here fails the test.
 #[rustfmt::skip]
 const RULES: &[(Rule, &str, &str)] = &[
-    (Owned, "ArchivePaths", "StatPath ExportPath"),
+    (Owned, "ArchivePaths", "StatPath"),
     (Owned, "Archives", "Stat Export Import"),
     (Closed, "BackupBroker", "UploadBackup ReportBackups"),
-    (Closed, "BackupCoverage", "FollowBackup ReportCoverage CompareVolume TuneBackups"),
+    (Closed, "BackupCoverage", "FollowBackup ReportCoverage CompareVolume"),
     (Closed, "Restores", "GetRestore BeginRestore RecordRestoreSave CancelRestore FinishRestore"),
     (Closed, "BackupLineage", "DeclareOrigin GetLineage AcceptBranch RecordProofs ReportFlaws SaveData"),
     (Closed, "BackupPeers", "CheckBackupDirectory"),
@@ -59,7 +59,7 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Closed, "Invitations", "CreateInvitation ListInvitations RemoveInvitation UpdateInvitation
         CloseInvitation RenewInvitation"),
     (Owned, "Invitations", "PreviewInvitation AcceptInvitation"),
-    (Closed, "Loans", "CreateLendingInvitation UpdateLoan GetLoan SpendRequest"),
+    (Closed, "Loans", "UpdateLoan GetLoan SpendRequest"),
     (Closed, "LocalTasks", "ListLocalTasks KillLocalTask"),
     (Closed, "LocalStores", "ListLocalStores"),
     (Closed, "LogBroker", "Subscribe Publish"),
@@ -98,7 +98,6 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Closed, "SharedImages", "ShareImage"),
     (Filtered, "SharedImages", "ListSharedImages"),
     (Owned, "Sources", "GetSources SaveSources"),
-    (Owned, "StackExpiries", "DeployExpiringStack"),
     (Filtered, "StackExpiries", "ListStackExpiries"),
     (Owned, "Stacks", "RollbackStack"),
     (Filtered, "Stacks", "ListPrunedServices"),
@@ -114,7 +113,7 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Owned, "Stores", "InspectStore ExportStore ImportStore RemoveStore"),
     (Filtered, "Stores", "ListStores"),
     (Closed, "Schedules", "ReportRuns"),
-    (Closed, "Targets", "ListTargets PinNode PinNodeTo UnpinNode UpdateNow ReportReadiness ReportResuming ReportCronOutcomes"),
+    (Closed, "Targets", "ListTargets PinNode UnpinNode UpdateNow ReportReadiness ReportResuming ReportCronOutcomes"),
     (Owned, "TaskStreams", "OpenTaskStream"),
     (Closed, "TenantTemplates", "PutTenantTemplate ListTenantTemplates RemoveTenantTemplate"),
     (Closed, "Tenants", "PutTenants RemoveTenant UpdateTenantDefaults"),
@@ -126,7 +125,7 @@ const RULES: &[(Rule, &str, &str)] = &[
 pub(super) async fn walk(class: &Class, neighbour: &Neighbour) -> Result<()> {
     let own = Own {
         service: get::<pb::Service>(class, "Control/GetService", "ann_web").await?,
-        image: get(class, "NodeControl/GetImage", "ann/app:1").await?,
+        image: get::<pb::GetImageResponse>(class, "NodeControl/GetImage", "ann/app:1").await?.image.unwrap_or_default(),
         wasm: fs::read(class.daemon.dir().join("app.wasm"))?,
         outside: class.outside.local_addr()?.to_string(),
     };
@@ -249,10 +248,6 @@ impl Own {
             "DeployStack" => {
                 message!(DeployStackRequest { stack: name, services: [named], prune: true })
             }
-            "DeployExpiringStack" => {
-                let deploy = pb::DeployStackRequest { stack: name, ..Default::default() };
-                message!(DeployExpiringStackRequest { deploy: deploy, expires: "1ms" })
-            }
             "AcceptInvitation" => {
                 let token = pb::InvitationToken { text: name };
                 message!(AcceptInvitationRequest { token: token, name: "new", proof: [1; 32] })
@@ -267,8 +262,8 @@ impl Own {
                 (start.target, start.port) = (name, 80);
                 message!(TaskInput { start: start })
             }
-            "Stat" | "StatPath" | "Export" => at.encode_to_vec(),
-            "ExportPath" => message!(ExportPathRequest { location: at }),
+            "Stat" | "StatPath" => at.encode_to_vec(),
+            "Export" => message!(ExportArchiveRequest { location: at }),
             "Import" => message!(ArchiveImportChunk { location: at }),
             "RollbackStack" => {
                 message!(RollbackStackRequest { stack: "ann", remove: [name] })
