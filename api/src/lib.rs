@@ -8,7 +8,6 @@
 //! decisions. A *status* is observed state.
 
 mod base;
-mod call_options;
 mod codec;
 mod image;
 mod node;
@@ -36,7 +35,6 @@ pub use base::time::{Skew, Time};
 pub use base::timetable::{Timetable, zoned_time};
 pub use base::token_bucket::{RefillRate, TokenBucket};
 pub use base::units::{Bytes, NanoCpus, ParseUnitError};
-pub use call_options::LossesFirst;
 pub use codec::{Detail, FrozenLabels, ItemDecoder, Notice, Provisioner, TaskCause};
 pub use image::allowed_host::AllowedHost;
 pub use image::app::{App, AppComponent, AppRoute, AppVariable, RouteHandler, StaticSite};

@@ -96,7 +96,8 @@ async fn get(client: &Client, task: &str, path: &str, file: &str) -> CliResult<(
     if is_directory(client, &task, path).await? {
         let (from, mut to) = (location(&task, path), PathBuf::from(file));
         if file == "-" {
-            return archive::export(client, from, to).await;
+            let request = pb::ExportArchiveRequest { location: Some(from), ..Default::default() };
+            return archive::export(client, request, to).await;
         }
         if to.is_dir() {
             to.extend(directory_name(path));

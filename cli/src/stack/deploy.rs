@@ -119,7 +119,9 @@ async fn wait(
 
 /// The rollback has removed the services that the deploy created, with their logs.
 fn hint_after_undo(hint: String, actions: &[pb::Action]) -> String {
-    let mut created = actions.iter().filter(|it| it.kind == "service" && it.verb == "Creating");
+    let mut created = actions
+        .iter()
+        .filter(|it| it.kind() == pb::ActionKind::Service && it.verb() == pb::ActionVerb::Create);
     match created.any(|it| hint.contains(&format!(" {}`", it.name))) {
         true => "to inspect the new service, deploy without `--rollback-on-failure`".to_owned(),
         false => hint,
@@ -129,13 +131,17 @@ fn hint_after_undo(hint: String, actions: &[pb::Action]) -> String {
 /// Shows what the deploy gives up, and then makes it.
 pub(super) async fn send(
     client: &Client,
-    deploy: pb::DeployStackRequest,
+    request: pb::DeployStackRequest,
 ) -> tonic::Result<pb::DeployStackResponse> {
     let call = async |request| client.control().deploy_stack(request).await;
-    let request = tonic::Request::new(deploy);
-    let (done, warnings) =
-        losses::show_first(client, request, call, |it| it.get_ref().warnings.clone()).await?;
-    Ok(pb::DeployStackResponse { warnings, ..done })
+    losses::show_first(
+        client,
+        request,
+        call,
+        |it| [&mut it.losses_first, &mut it.offers_shell],
+        |it| [&mut it.losses, &mut it.warnings],
+    )
+    .await
 }
 
 /// Rejects a file given in place of the stack's name.

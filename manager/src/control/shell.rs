@@ -73,6 +73,11 @@ impl Inner {
         warnings
     }
 
+    /// The service for a call whose client does or does not offer to supply the shell.
+    pub(super) fn offering_shell(&self, offers_shell: bool) -> Self {
+        Self { offers_shell, ..self.clone() }
+    }
+
     /// Fails unless the swarm has the shell, or gets it from the installation.
     pub(super) async fn install_shell(&self) -> Result<()> {
         if self.group.reader().view().shells().any(|image| image.name == IMAGE) {

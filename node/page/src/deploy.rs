@@ -47,7 +47,7 @@ pub(crate) struct Deployed {
 
 #[derive(Serialize)]
 struct Action {
-    verb: String,
+    verb: &'static str,
     kind: String,
     name: String,
     changes: Vec<String>,
@@ -80,11 +80,15 @@ pub(crate) async fn deploy(
     let stack = request.stack.clone();
     let answer = api.control().deploy_stack(request).await;
     let answer = answer.map_err(|status| from_status(&status))?;
-    let pb::DeployStackResponse { actions, warnings: further } = answer.into_inner();
+    let pb::DeployStackResponse { actions, warnings: further, .. } = answer.into_inner();
     warnings.extend(further);
     let action = |action: pb::Action| {
-        let pb::Action { verb, kind, name, changes, .. } = action;
-        Action { verb, kind, name, changes }
+        let verb = match action.verb() {
+            pb::ActionVerb::Create => "create",
+            pb::ActionVerb::Update => "update",
+            pb::ActionVerb::Remove => "remove",
+        };
+        Action { verb, kind: action.kind().to_string(), name: action.name, changes: action.changes }
     };
     Ok(Json(Deployed { stack, warnings, actions: actions.into_iter().map(action).collect() }))
 }
@@ -174,7 +178,7 @@ mod tests {
             files: files.collect(),
             then: Then::Tell,
         };
-        request(deploy, BTreeMap::new()).map(|(request, _)| request.deploy.unwrap_or_default())
+        request(deploy, BTreeMap::new()).map(|(request, _)| request)
     }
 
     #[test]
