@@ -47,7 +47,12 @@ pub(crate) async fn supplied<T>(
     match outcome {
         Err(status) if self::wanted(&status).is_some() => {
             let refusal = skep_wire::from_status(&status);
-            Err(to_status(&skep_api::Error { message, hint: failure.hint, detail: None, ..refusal }))
+            Err(to_status(&skep_api::Error {
+                message,
+                hint: failure.hint,
+                detail: None,
+                ..refusal
+            }))
         }
         outcome => {
             out::note(&format!("warning: {message}"));

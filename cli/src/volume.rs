@@ -48,7 +48,8 @@ pub(crate) async fn run(client: &Client, verb: args::Volume) -> CliResult<()> {
                 ));
             }
             let location = Some(pb::ArchiveLocation { volume: name, ..Default::default() });
-            let request = pb::ExportArchiveRequest { location, name: None, takes_any_copy: earlier };
+            let request =
+                pb::ExportArchiveRequest { location, name: None, takes_any_copy: earlier };
             archive::export(client, request, output).await
         }
         args::Volume::Import { name, file } => {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Task, TaskState, RunTotals};
+use skep_api::{RunTotals, Task, TaskState};
 use skep_wire::pb;
 
 use crate::client::Client;

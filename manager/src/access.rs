@@ -199,7 +199,7 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
     (Viewer, Scope::Swarm, "/skep.v1.Targets/", &["ListTargets"]),
     (Operator, Scope::Swarm, "/skep.v1.Targets/", &["PinNode", "UnpinNode", "UpdateNow"]),
     // Other stack credentials can run the images of the daemon's logins, and so could read them.
-    (Operator, Scope::Tenant, "/skep.v1.Sources/", &["GetSources", "SaveSources"]),
+    (Operator, Scope::Tenant, "/skep.v1.Sources/", &["GetSources"]),
     (Operator, Scope::Tenant, "/skep.v1.Projects/", &[
         "ListVisitors", "GetProject", "ListVersions", "RestoreVersion", "SaveProject", "ShareProject",
         "GetSharedProject", "ListLentUpstreams", "ListWrittenFiles",

@@ -90,7 +90,8 @@ impl Error {
 
     /// The value of a service option's `label` breaks `rule`.
     pub fn invalid_option(label: &str, rule: impl Into<String>) -> Self {
-        let (name, rule) = (label.strip_prefix(ServiceOptions::PREFIX).unwrap_or(label), rule.into());
+        let (name, rule) =
+            (label.strip_prefix(ServiceOptions::PREFIX).unwrap_or(label), rule.into());
         Self::invalid(format!("label {label}: {rule}"))
             .with_detail(ErrorDetail::InvalidOption { name: name.to_owned(), rule })
     }

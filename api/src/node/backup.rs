@@ -58,7 +58,10 @@ impl BackupPlan {
         let Some(entry) = entries(value).find(|entry| !entry.bytes().all(is_allowed)) else {
             return Ok(());
         };
-        Err(Error::invalid_option(Self::VOLUMES_LABEL, format!("`{}` must be the name of a volume, such as `uploads`", excerpt(entry))))
+        Err(Error::invalid_option(
+            Self::VOLUMES_LABEL,
+            format!("`{}` must be the name of a volume, such as `uploads`", excerpt(entry)),
+        ))
     }
 }
 

@@ -80,22 +80,25 @@ fn matches(pattern: &str, text: &str) -> bool {
 mod tests {
     use super::*;
 
-#[test]
-fn only_an_errors_source_points_to_the_disk() {
-    use DiskSymptom::*;
-    for (message, symptom) in [
-        ("cannot record the move: No space left on device (os error 28); free some", Some(Failure)),
-        ("cannot write: Read-only file system (os error 30) at path \"/a\"", Some(Failure)),
-        ("cannot store a download of 1 MiB: No space left on device", Some(Failure)),
-        ("unable to open database file: /a/db", Some(Failure)),
-        ("the database is locked; try again", Some(Timeout)),
-        ("No such image: space:1", None),
-        ("service space not found", None),
-        ("no such table: disk", None),
-        ("UNIQUE constraint failed: users.locked", None),
-        ("cannot open `a (os error 28)`: Permission denied (os error 13)", None),
-    ] {
-        assert_eq!(DiskSymptom::of(message), symptom, "{message}");
+    #[test]
+    fn only_an_errors_source_points_to_the_disk() {
+        use DiskSymptom::*;
+        for (message, symptom) in [
+            (
+                "cannot record the move: No space left on device (os error 28); free some",
+                Some(Failure),
+            ),
+            ("cannot write: Read-only file system (os error 30) at path \"/a\"", Some(Failure)),
+            ("cannot store a download of 1 MiB: No space left on device", Some(Failure)),
+            ("unable to open database file: /a/db", Some(Failure)),
+            ("the database is locked; try again", Some(Timeout)),
+            ("No such image: space:1", None),
+            ("service space not found", None),
+            ("no such table: disk", None),
+            ("UNIQUE constraint failed: users.locked", None),
+            ("cannot open `a (os error 28)`: Permission denied (os error 13)", None),
+        ] {
+            assert_eq!(DiskSymptom::of(message), symptom, "{message}");
+        }
     }
-}
 }

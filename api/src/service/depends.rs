@@ -47,7 +47,10 @@ impl Dependency {
         let parts: Vec<&str> = text.split(',').map(str::trim).filter(|p| !p.is_empty()).collect();
         if parts.len() > Self::COUNT_MAX {
             let (count, max) = (parts.len(), Self::COUNT_MAX);
-            return Err(Error::invalid_option(Self::LABEL, format!("a service may depend on at most {max} others, got {count}")));
+            return Err(Error::invalid_option(
+                Self::LABEL,
+                format!("a service may depend on at most {max} others, got {count}"),
+            ));
         }
         parts.into_iter().map(Self::parse).collect()
     }

@@ -35,11 +35,23 @@ impl FileExposure {
             let ids: Vec<_> = ids.map(|id| format!("`{}`", id.escape_debug())).collect();
             let component = excerpt(&self.component);
             let rule = format!("`{component}` is not a component of the app");
-            return Err(Error::invalid_option(label, rule).hint(format!("use one of {}", ids.join(", "))));
+            return Err(
+                Error::invalid_option(label, rule).hint(format!("use one of {}", ids.join(", ")))
+            );
         }
-        match self.path.as_deref().filter(|path| !paths.contains(path) && *path != Self::SCRATCH_DIR) {
+        match self
+            .path
+            .as_deref()
+            .filter(|path| !paths.contains(path) && *path != Self::SCRATCH_DIR)
+        {
             None => Ok(()),
-            Some(path) => Err(Error::invalid_option(label, format!("`{}` is not the target of one of the service's secrets, configs or mounts", excerpt(path)))
+            Some(path) => Err(Error::invalid_option(
+                label,
+                format!(
+                    "`{}` is not the target of one of the service's secrets, configs or mounts",
+                    excerpt(path)
+                ),
+            )
             .hint("use the path that the task sees, such as `/run/secrets/key`")),
         }
     }
@@ -52,8 +64,14 @@ impl FileExposure {
         let is_id = !component.is_empty()
             && component.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
         if !is_id || path.is_some_and(|path| !path.starts_with('/')) {
-            return Err(Error::invalid_option(Self::LABEL, format!("`{}` must be a component's ID, optionally followed by a colon and an \
-                 absolute path, such as `site:/config.json`", excerpt(entry))));
+            return Err(Error::invalid_option(
+                Self::LABEL,
+                format!(
+                    "`{}` must be a component's ID, optionally followed by a colon and an \
+                 absolute path, such as `site:/config.json`",
+                    excerpt(entry)
+                ),
+            ));
         }
         Ok(Self { component: component.to_owned(), path: path.map(str::to_owned) })
     }

@@ -27,7 +27,8 @@ pub fn parse_extra_hosts(text: &str) -> Result<Vec<(String, IpAddr)>> {
     };
     let invalid = |entry| {
         Error::invalid(format!("extra host `{entry}` must be NAME=ADDRESS"))
-            .hint("for example `db=192.0.2.7` or `db=host-gateway`").in_setting("extra_hosts")
+            .hint("for example `db=192.0.2.7` or `db=host-gateway`")
+            .in_setting("extra_hosts")
     };
     let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
     entries.map(|entry| parse(entry).ok_or_else(|| invalid(entry))).collect()

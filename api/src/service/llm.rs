@@ -25,8 +25,7 @@ impl LlmEndpoint {
 
     /// Parses the label's value. Errors never repeat the URL, which may contain a password.
     pub fn parse(text: &str) -> Result<Self> {
-        Self::from_json(text)
-            .map_err(|rule| Error::invalid_option(Self::LABEL, rule))
+        Self::from_json(text).map_err(|rule| Error::invalid_option(Self::LABEL, rule))
     }
 
     fn from_json(text: &str) -> std::result::Result<Self, String> {

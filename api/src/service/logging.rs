@@ -61,7 +61,9 @@ impl LogDriver {
         };
         let Some((_, known)) = DRIVERS.iter().find(|(driver, _)| *driver == name) else {
             let drivers = listed(DRIVERS.iter().map(|(driver, _)| *driver));
-            return Err(Error::invalid(format!("log driver `{name}` is not known")).in_setting("logging").hint(format!("log drivers are {drivers}")));
+            return Err(Error::invalid(format!("log driver `{name}` is not known"))
+                .in_setting("logging")
+                .hint(format!("log drivers are {drivers}")));
         };
         if let Some(option) = self.options.keys().find(|option| !known.contains(&option.as_str())) {
             let text = format!("log driver `{name}` has no option `{option}`");

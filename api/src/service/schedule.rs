@@ -132,8 +132,14 @@ impl Schedule {
             || !cron.is_ascii()
             || cron.len() > CRON_BYTES_MAX
         {
-            return Err(Error::invalid_option(Self::LABEL, format!("`{}` must be a cron expression such as `0 3 * * *` or `@daily`, of at \
-                 most {CRON_BYTES_MAX} characters", excerpt(cron))));
+            return Err(Error::invalid_option(
+                Self::LABEL,
+                format!(
+                    "`{}` must be a cron expression such as `0 3 * * *` or `@daily`, of at \
+                 most {CRON_BYTES_MAX} characters",
+                    excerpt(cron)
+                ),
+            ));
         }
         let (cron, timezone) = (fields.join(" "), timezone.to_owned());
         Ok(Self { cron, timezone, overlap: Overlap::Skip, catches_up: true })

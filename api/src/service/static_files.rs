@@ -27,7 +27,9 @@ impl StaticFiles {
         if all.len() > ENTRIES_MAX {
             let (label, count) = (Self::LABEL, all.len());
             let rule = format!("at most {ENTRIES_MAX} entries, got {count}");
-            return Err(Error::invalid_option(label, rule).hint("serve a directory that contains several"));
+            return Err(
+                Error::invalid_option(label, rule).hint("serve a directory that contains several")
+            );
         }
         all.order_by_key(|it| std::cmp::Reverse(it.prefix.len()));
         Ok(all)
@@ -43,8 +45,14 @@ impl StaticFiles {
         let (prefix, directory) = entry.split_once('=').unwrap_or_default();
         let [short, directory] = [prefix, directory].map(|it| it.trim_end_matches('/'));
         if prefix.is_empty() || directory.is_empty() || !is_plain(short) || !is_plain(directory) {
-            return Err(Error::invalid_option(Self::LABEL, format!("`{}` must be a path prefix and an absolute directory other than `/`, \
-                 such as `/static=/app/static`", excerpt(entry))));
+            return Err(Error::invalid_option(
+                Self::LABEL,
+                format!(
+                    "`{}` must be a path prefix and an absolute directory other than `/`, \
+                 such as `/static=/app/static`",
+                    excerpt(entry)
+                ),
+            ));
         }
         Ok(Self { prefix: short.to_owned(), directory: directory.to_owned() })
     }

@@ -58,7 +58,8 @@ pub(super) async fn pin(
     stack: Option<String>,
     to: Option<String>,
 ) -> CliResult<()> {
-    let request = pb::PinNodeRequest { revision: to.clone(), ..request(client, node, stack).await? };
+    let request =
+        pb::PinNodeRequest { revision: to.clone(), ..request(client, node, stack).await? };
     let pinned = client.targets().pin_node(request).await?.into_inner();
     pinned.warnings.iter().for_each(|text| out::note(&format!("warning: {text}")));
     out::line(&format!("Pinned on {node}: {}", pinned.services.join(", ")))?;

@@ -25,8 +25,7 @@ pub(super) async fn run(client: &Client, verb: ServiceRollout) -> CliResult<()> 
             (done.into_inner(), After::Change, waiting)
         }
         ServiceRollout::Abort { waiting, service } => {
-            let request =
-                pb::AbortRolloutRequest { service, ..Default::default() };
+            let request = pb::AbortRolloutRequest { service, ..Default::default() };
             let call = async |request| client.rollouts().abort_rollout(request).await;
             let done = crate::losses::show_first(
                 client,

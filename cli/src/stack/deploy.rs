@@ -37,7 +37,8 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
     let in_file = found.loaded.project.expires().map_err(skep_api::Error::from)?;
     let expires = args.expires.as_deref().or(in_file).map(str::to_owned);
     // Before the build, which may add files.
-    let skep_api::Provenance { commit, message, .. } = revisions::provenance(&found.dir, args.message.as_deref())?;
+    let skep_api::Provenance { commit, message, .. } =
+        revisions::provenance(&found.dir, args.message.as_deref())?;
     let survey = survey(client, args, &stack);
     Box::pin(survey.check(&mut found)).await?;
     Box::pin(prepare_images(client, args, &mut found, &stack)).await?;
@@ -45,7 +46,8 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
         out::note(warning.to_string().trim_end_matches('\n'));
     }
     let pages = Box::pin(FrontPages::before_deploy(client, &found, &stack)).await?;
-    let request = pb::DeployStackRequest { expires, commit, message, ..request(args, &found, &stack)? };
+    let request =
+        pb::DeployStackRequest { expires, commit, message, ..request(args, &found, &stack)? };
     let done = Box::pin(send(client, request)).await;
     if args.dry_run {
         builds::remove_trial_images(client, &found.built).await;

@@ -143,7 +143,8 @@ impl Survey<'_> {
         (request.dry_run, request.prune) = (true, self.prunes);
         "never".clone_into(&mut request.resolve_image);
         let status = self.client.control().deploy_stack(request).await.err()?;
-        let path = skep_compose::refusal_path(&skep_wire::from_status(&status), self.stack, project)?;
+        let path =
+            skep_compose::refusal_path(&skep_wire::from_status(&status), self.stack, project)?;
         Some((path, as_error(found.refusal(self.stack, &status))))
     }
 }

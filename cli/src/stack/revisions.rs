@@ -23,10 +23,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 /// The revisions of a stack.
-pub(super) async fn list(
-    client: &Client,
-    stack: &str,
-) -> CliResult<pb::ListRevisionsResponse> {
+pub(super) async fn list(client: &Client, stack: &str) -> CliResult<pb::ListRevisionsResponse> {
     check_name(stack)?;
     Ok(client.revisions().list_revisions(pb::ByName { name: stack.to_owned() }).await?.into_inner())
 }
@@ -40,7 +37,8 @@ pub(super) async fn history(client: &Client, args: &ListArgs, stack: &str) -> Cl
     let numbered = || listed.revisions.iter().zip(1_u32..);
     let rows = numbered().map(|(it, number)| {
         let commit = if args.format.is_some() { it.commit.clone() } else { short(&it.commit) };
-        let outcome = it.has_failed.then_some("failed").or(it.is_rolled_back.then_some("rolled back"));
+        let outcome =
+            it.has_failed.then_some("failed").or(it.is_rolled_back.then_some("rolled back"));
         let message = match outcome.filter(|_| args.format.is_none()) {
             Some(outcome) => format!("({outcome}) {}", it.message).trim_end().to_owned(),
             None => it.message.clone(),

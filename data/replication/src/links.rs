@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use skep_api::{Error, ErrorKind, Result, ErrorCode};
+use skep_api::{Error, ErrorCode, ErrorKind, Result};
 
 use crate::wire::{self, Call, Request, Response};
 use crate::{Stream, Transport};

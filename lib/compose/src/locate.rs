@@ -1,7 +1,7 @@
 //! Finds the line of an error that arises after the files were loaded.
 
 use serde_json::Value;
-use skep_api::{Error, ServiceOption, ServiceOptions, Subject, excerpt, ErrorDetail};
+use skep_api::{Error, ErrorDetail, ServiceOption, ServiceOptions, Subject, excerpt};
 
 use crate::schema::nearest;
 use crate::{ComposeError, Conversion, Project, ReadFile, SourceFile, StackSpec, convert, parse};

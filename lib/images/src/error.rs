@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use skep_api::{Bytes, Error, ErrorCode, ErrorKind, ErrorDetail};
+use skep_api::{Bytes, Error, ErrorCode, ErrorDetail, ErrorKind};
 
 const REMOVE_IMAGES: &str = "remove images with `skep image rm` (for a worker-only node, run it on a \
                              manager with `-H ssh://NODE`)";
@@ -349,9 +349,12 @@ impl ImageError {
                 format!("registry `{registry}` has no such repository or tag")
             }
             Self::NotRunnable { reason, .. } => reason.hint().to_owned(),
-            Self::Unreachable { registry, reason, is_proxied } => Fault::of(reason, *is_proxied).hint(registry),
+            Self::Unreachable { registry, reason, is_proxied } => {
+                Fault::of(reason, *is_proxied).hint(registry)
+            }
             Self::NotAllowed { .. } => {
-                "an administrator can allow it with `skep tenant update --registries` on a manager".to_owned()
+                "an administrator can allow it with `skep tenant update --registries` on a manager"
+                    .to_owned()
             }
             Self::Unauthorised { hint, .. } => hint.clone(),
             Self::DigestMismatch { .. } | Self::Truncated { .. } => {
@@ -365,10 +368,7 @@ impl ImageError {
             ),
             Self::SeveralNames { .. } => "remove the names one by one, or use `--force`".to_owned(),
             Self::StoreFull(_) => REMOVE_IMAGES.to_owned(),
-            Self::Damaged { is_blob: true, .. } =>
-            {
-                "load or pull the image again".to_owned()
-            }
+            Self::Damaged { is_blob: true, .. } => "load or pull the image again".to_owned(),
             Self::Damaged { .. } => {
                 "nothing was changed; move the directory away and load or pull the images again"
                     .to_owned()
@@ -390,7 +390,9 @@ impl From<ImageError> for Error {
         let plain = Self { hint: error.hint(), ..Self::new(error.kind(), message) };
         match error {
             ImageError::SeveralNames { .. } => plain.with_code(ErrorCode::SeveralNames),
-            ImageError::NotAllowed { .. } => plain.with_detail(ErrorDetail::ChangePolicy("registries".to_owned())),
+            ImageError::NotAllowed { .. } => {
+                plain.with_detail(ErrorDetail::ChangePolicy("registries".to_owned()))
+            }
             _ => plain,
         }
     }

@@ -113,7 +113,8 @@ impl Index {
             }
             Err(error) => return Err(ImageError::io("read", path)(error)),
         };
-        let damaged = |reason: String| ImageError::Damaged { path: path.clone(), reason, is_blob: false };
+        let damaged =
+            |reason: String| ImageError::Damaged { path: path.clone(), reason, is_blob: false };
         let index: Self = serde_json::from_slice(&text).map_err(|e| damaged(e.to_string()))?;
         if index.version != VERSION {
             return Err(damaged(format!("its version is {}, not {VERSION}", index.version)));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{Error, ErrorCode, Result, essential_task, ErrorKind};
+use skep_api::{Error, ErrorCode, ErrorKind, Result, essential_task};
 use skep_wire::pb;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -36,7 +36,7 @@ pub(crate) enum PingOutcome {
 /// The error that a removed member receives.
 pub(crate) fn removed() -> Error {
     Error::new(ErrorKind::PermissionDenied, Failure::Removed.to_string())
-.with_code(ErrorCode::MemberRemoved)
+        .with_code(ErrorCode::MemberRemoved)
 }
 
 impl<C: RaftTypes> Shell<C> {

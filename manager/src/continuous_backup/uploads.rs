@@ -120,15 +120,6 @@ impl pb::backup_broker_server::BackupBroker for Backups {
         answer(Ok(stream::iter([Ok(response)]).chain(stream::once(stored)).boxed()))
     }
 
-    async fn report_backups(
-        &self,
-        request: Request<pb::BackupReport>,
-    ) -> RpcResult<pb::BackupOrders> {
-        let node = node(&request).map_err(|error| to_status(&error))?;
-        let report =
-            pb::CoverageReport { report: Some(request.into_inner()), ..Default::default() };
-        answer(self.report(node, report).await.map(|response| response.orders.unwrap_or_default()))
-    }
 }
 
 impl Backups {

@@ -40,16 +40,6 @@ impl pb::sources_server::Sources for Control {
         answer(Box::pin(read).await)
     }
 
-    async fn save_sources(
-        &self,
-        request: Request<pb::SaveSourcesRequest>,
-    ) -> RpcResult<pb::SaveSourcesResponse> {
-        let control = self.current_for_caller(request.extensions(), "SaveSources").await?;
-        let pb::SaveSourcesRequest { service, base, write, remove } = request.into_inner();
-        let mut edit = pb::SaveProjectRequest::default();
-        (edit.service, edit.base, edit.write, edit.remove) = (service, base, write, remove);
-        answer(control.save(edit).await)
-    }
 }
 
 impl Control {

@@ -237,4 +237,3 @@ pub fn no_swarm() -> Error {
          this node to swarm and try again.",
     )
 }
-

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use skep_api::LossesFirst;
-use skep_wire::{ANSWER_BYTES_MAX, UserChannel, pb, to_status, user_channel};
+use skep_wire::{ANSWER_BYTES_MAX, UserChannel, pb, user_channel};
 use tonic::transport::Channel;
 
 use crate::failure::{Failure, refused};
@@ -42,17 +41,12 @@ impl Api {
         &self,
         request: pb::UpdateServiceRequest,
     ) -> tonic::Result<Vec<String>> {
-        let mut request = tonic::Request::new(request);
-        if self.announcement.is_some() {
-            let asked = skep_wire::add_record(request.metadata_mut(), &LossesFirst::default());
-            asked.map_err(|error| to_status(&error))?;
-        }
-        let response = self.control().update_service(request).await?;
-        let mark =
-            skep_wire::records_of(response.metadata()).and_then(|it| it.get::<LossesFirst>());
-        let is_made = mark.map_err(|error| to_status(&error))?.is_some();
+        let losses_first = self.announcement.is_some();
+        let request = pb::UpdateServiceRequest { losses_first, ..request };
+        let response = self.control().update_service(request).await?.into_inner();
+        let is_made = !response.losses.is_empty();
         self.announcement.iter().for_each(|it| it.store(is_made, Relaxed));
-        Ok(response.into_inner().warnings)
+        Ok(if is_made { response.losses } else { response.warnings })
     }
 
     skep_wire::user_clients!(pub(crate), {

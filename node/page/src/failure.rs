@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn a_call_that_the_leader_lacks_asks_for_an_upgrade() {
-        let status = skep_wire::to_status(&Error::invalid("no").with_code(ErrorCode::UnknownMethod));
+        let status =
+            skep_wire::to_status(&Error::invalid("no").with_code(ErrorCode::UnknownMethod));
         assert!(refused(status).0.hint.unwrap().contains("upgrade every manager"));
     }
 

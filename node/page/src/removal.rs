@@ -81,7 +81,11 @@ async fn call(api: &Api, kind: Kind, name: String) -> std::result::Result<Vec<St
         Kind::Config => drop(api.control().remove_config(pb::ByName { name }).await?),
         Kind::Image => drop(api.node().remove_image(pb::ImageByName { name, force }).await?),
         Kind::Invitation => drop(api.invitations().remove_invitation(pb::ByName { name }).await?),
-        Kind::Network => drop(api.control().remove_network(pb::RemoveNetworkRequest { name, is_prune: false }).await?),
+        Kind::Network => drop(
+            api.control()
+                .remove_network(pb::RemoveNetworkRequest { name, is_prune: false })
+                .await?,
+        ),
         Kind::Node => {
             let request = pb::RemoveNodeRequest { id: name, force };
             return Ok(api.control().remove_node(request).await?.into_inner().warnings);

@@ -45,7 +45,7 @@ const CALLS: &[(Role, &str, &[&str])] = &[
     (Admin, "VolumeMoves", &["MoveVolume", "CancelVolumeMove", "ListForeignVolumes", "AbandonVolume", "MatchVolumes", "CheckVolumeRestore"]),
     (Viewer, "Targets", &["ListTargets"]),
     (Operator, "Targets", &["PinNode", "UnpinNode", "UpdateNow"]),
-    (Operator, "Sources", &["GetSources", "SaveSources"]),
+    (Operator, "Sources", &["GetSources"]),
     (Viewer, "Logs", &["Read"]),
     (Viewer, "RetainedLogs", &["ReadServiceLogs"]),
     (Operator, "Profiles", &["ReadProfile"]),

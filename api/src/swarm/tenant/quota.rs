@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Bytes, Error, ErrorKind, NanoCpus, Result, excerpt, format_duration, parse_duration, ErrorDetail};
+use crate::{
+    Bytes, Error, ErrorDetail, ErrorKind, NanoCpus, Result, excerpt, format_duration,
+    parse_duration,
+};
 
 const UNLIMITED: &str = "unlimited";
 
@@ -132,9 +135,11 @@ impl Quota {
             "quota `{name}` exceeded for tenant {tenant}: {used} in use, {wanted} needed, \
              limit {limit}"
         );
-        Error::new(ErrorKind::FailedPrecondition, message).hint(format!(
-            "use less, or ask an administrator to raise it with `skep tenant update --{name}`"
-        )).with_detail(ErrorDetail::RaiseQuota(name.to_owned()))
+        Error::new(ErrorKind::FailedPrecondition, message)
+            .hint(format!(
+                "use less, or ask an administrator to raise it with `skep tenant update --{name}`"
+            ))
+            .with_detail(ErrorDetail::RaiseQuota(name.to_owned()))
     }
 }
 

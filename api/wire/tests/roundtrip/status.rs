@@ -2,8 +2,8 @@
 
 use skep_api::{Error, ErrorCode, ErrorDetail, ErrorKind, Subject};
 use skep_wire::{code_of, from_status, to_status};
-use tonic::metadata::MetadataValue;
 use tonic::Status;
+use tonic::metadata::MetadataValue;
 
 const CODE: &str = "skep-code";
 const MESSAGE_TEXT_BYTES_MAX: usize = 4096;

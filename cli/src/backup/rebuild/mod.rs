@@ -338,7 +338,13 @@ async fn restore_volume(
     let (name, lost_node) = (item.name.clone(), item.lost_node.clone());
     let message = move |data: Vec<u8>| {
         let (name, lost_node) = (name.clone(), lost_node.clone());
-        pb::RestoreVolumeRequest { name, lost_node, last: data.is_empty(), data, ..Default::default() }
+        pb::RestoreVolumeRequest {
+            name,
+            lost_node,
+            last: data.is_empty(),
+            data,
+            ..Default::default()
+        }
     };
     let mut backups = client.backups();
     let restored = upload(

@@ -156,7 +156,11 @@ impl VolumePlan {
             separate_nodes: self.separate.iter().map(Id::to_string).collect(),
             ..Default::default()
         };
-        let message = move |data: Vec<u8>| pb::RestoreVolumeRequest { last: data.is_empty(), data, ..header.clone() };
+        let message = move |data: Vec<u8>| pb::RestoreVolumeRequest {
+            last: data.is_empty(),
+            data,
+            ..header.clone()
+        };
         let mut backups = client.backups();
         let restored = upload(
             move |output| io::copy(&mut archive, output).map(drop),

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use skep_api::{Digest};
+use skep_api::Digest;
 use skep_build::{BuildFiles, KnownInterpreter, digest_of};
 use skep_wire::pb;
 

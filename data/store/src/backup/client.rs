@@ -218,11 +218,7 @@ impl BackupClient {
         self.0.progress.lock().remove(&store);
     }
 
-    async fn start(
-        &self,
-        slots: &Arc<Semaphore>,
-        header: pb::BackupUpload,
-    ) -> Result<Upload> {
+    async fn start(&self, slots: &Arc<Semaphore>, header: pb::BackupUpload) -> Result<Upload> {
         let slot = slots.clone().acquire_owned().await.map_err(unavailable)?;
         let (set, key) = self.destination()?;
         let encryptor = Box::new(key.encryptor()?);

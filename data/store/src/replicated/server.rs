@@ -209,8 +209,7 @@ impl Replicas {
                         Err(error) => Outcome::Served(Err(error), was_in_transaction),
                     }
                 };
-                let outcome =
-                    Box::pin(run_for_caller(call, &mut stream, accepts_extensions)).await;
+                let outcome = Box::pin(run_for_caller(call, &mut stream, accepts_extensions)).await;
                 let Ok(outcome) = outcome else { return };
                 let is_served = matches!(outcome, Outcome::Served(..));
                 let response = outcome.into_wire(was_in_transaction);

@@ -68,9 +68,12 @@ async fn a_long_write_to_a_large_database_extends_the_time_limit_of_a_caller_tha
 
     // A released caller would take an extension for a broken response.
     let mut released = Client::new(&home, NODE);
-    remote::write(&mut released.0, pb::StoreRequest { request: Some(request.clone()), ..Default::default() })
-        .await
-        .unwrap();
+    remote::write(
+        &mut released.0,
+        pb::StoreRequest { request: Some(request.clone()), ..Default::default() },
+    )
+    .await
+    .unwrap();
     assert!(tokio::time::timeout(Duration::from_secs(2), released.0.read_u8()).await.is_err());
     released.0.shutdown().await.unwrap();
 

@@ -95,7 +95,8 @@ impl<'a> Session<'a> {
         let root = |scheme: &str| {
             Url::parse(&format!("{scheme}://{host}/v2/")).map_err(|error| ImageError::Unreachable {
                 registry: registry.clone(),
-                reason: error.to_string(), is_proxied: false,
+                reason: error.to_string(),
+                is_proxied: false,
             })
         };
         let (plain, root) = (root("http")?, root("https")?);
@@ -120,7 +121,11 @@ impl<'a> Session<'a> {
             }
             status if status.is_server_error() => {
                 let reason = format!("it responded with {status}");
-                Err(ImageError::Unreachable { registry: session.registry, reason, is_proxied: false })
+                Err(ImageError::Unreachable {
+                    registry: session.registry,
+                    reason,
+                    is_proxied: false,
+                })
             }
             status => session.authorize(&response).await.map(|_| (session, status)),
         }

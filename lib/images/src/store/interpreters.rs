@@ -52,7 +52,8 @@ impl ImageStore {
         let components: BTreeSet<Digest> =
             images.filter(|image| image.base.is_some()).map(|image| image.component.0).collect();
         on_files(&self.inner, move |inner| {
-            let all = components.into_iter().map(|it| (it.to_string(), inner.description(it))).collect();
+            let all =
+                components.into_iter().map(|it| (it.to_string(), inner.description(it))).collect();
             let present: BTreeSet<_> = index.images.values().map(|it| it.component.0).collect();
             inner.descriptions.lock().retain(|component, _| present.contains(component));
             all

@@ -44,7 +44,7 @@ pub use self::archive::Saved;
 pub use self::composition::Composition;
 pub use self::edit::ImageSources;
 pub use self::garbage_collection::Tidy;
-pub use self::interpreters::{installed_interpreter};
+pub use self::interpreters::installed_interpreter;
 pub use self::peers::{BlobSource, Pieces};
 pub use self::remote::Resolution;
 pub use self::requirements::Requirements;

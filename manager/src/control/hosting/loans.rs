@@ -45,23 +45,6 @@ impl LoanService {
 
 #[skep_async_impl::async_impl]
 impl Loans for LoanService {
-    async fn update_loan(
-        &self,
-        request: Request<pb::UpdateLoanRequest>,
-    ) -> RpcResult<pb::UpdateLoanResponse> {
-        let control = self.control.current_for_caller(request.extensions(), "UpdateLoan").await?;
-        let pb::UpdateLoanRequest { invitation, upstreams, remove, .. } = request.into_inner();
-        let written = control.0.write(|view, _| {
-            let stored = Invitation::named(view, &invitation)?;
-            let (change, warnings) =
-                Loan::admit(view, (&invitation, stored.uses), &upstreams, &remove)?;
-            let response = pb::UpdateLoanResponse { warnings };
-            // The first change fails if the invitation was removed meanwhile.
-            Ok((vec![view.put_record(&invitation, "", stored), change], response))
-        });
-        answer(written.await)
-    }
-
     async fn get_loan(&self, request: Request<pb::ByName>) -> RpcResult<pb::GetLoanResponse> {
         let control = self.control.current_for_caller(request.extensions(), "GetLoan").await?;
         let (view, name) = (control.view(), request.into_inner().name);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use skep_api::{Digest, Result, Error};
+use skep_api::{Digest, Error, Result};
 use skep_wire::pb::UpcomingInterpreter;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -59,7 +59,8 @@ pub(crate) async fn start_upcoming(
     UpcomingInterpreter { component, is_guess }: UpcomingInterpreter,
     source: Upload,
 ) -> Result<()> {
-    let component: Digest = component.parse().map_err(|_| Error::invalid("invalid digest of an interpreter"))?;
+    let component: Digest =
+        component.parse().map_err(|_| Error::invalid("invalid digest of an interpreter"))?;
     let (runtime, others) = (machine.runtime.clone(), upcoming());
     if !machine.edition.compiles()
         || (is_guess && !runtime.prefers_baseline())

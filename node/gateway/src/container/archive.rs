@@ -49,7 +49,11 @@ pub(crate) async fn get(
 ) -> Result<impl IntoResponse, Failure> {
     let target = Target::find(&api, &name, path(&params)?).await?;
     let stat = target.header();
-    let request = pb::ExportArchiveRequest { location: Some(target.location), name: Some(target.name), takes_any_copy: false };
+    let request = pb::ExportArchiveRequest {
+        location: Some(target.location),
+        name: Some(target.name),
+        takes_any_copy: false,
+    };
     let mut chunks = api.archives().export(request).await?.into_inner();
     let first = chunks.message().await?;
     // A later error aborts the response: Go accepts an archive that ends between two entries.

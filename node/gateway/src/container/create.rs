@@ -77,8 +77,7 @@ pub(crate) async fn create(
             return Err(missing.with_status(StatusCode::BAD_REQUEST));
         }
     }
-    let request =
-        pb::CreateServiceRequest { spec: Some((&spec).into()), ..Default::default() };
+    let request = pb::CreateServiceRequest { spec: Some((&spec).into()), ..Default::default() };
     let created = api.control().create_service(request).await?.into_inner();
     warnings.extend(created.warnings);
     let id = created.id.parse::<Id<Service>>().map(|id| container_id(Id::from_u128(id.as_u128())));

@@ -26,8 +26,7 @@ pub(crate) async fn create(
     Input(given): Input<Value>,
 ) -> Result<impl IntoResponse, Failure> {
     let Read { spec, warnings } = read_new(given, &headers)?;
-    let request =
-        pb::CreateServiceRequest { spec: Some((&spec).into()), ..Default::default() };
+    let request = pb::CreateServiceRequest { spec: Some((&spec).into()), ..Default::default() };
     let created = api.control().create_service(request).await?.into_inner();
     let body = Created { id: created.id, warnings: all(warnings, created.warnings) };
     Ok((StatusCode::CREATED, Json(body)))

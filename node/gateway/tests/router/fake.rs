@@ -294,7 +294,8 @@ impl Fake {
 
     fn get_image(&self, asked: pb::ImageByName) -> Result<pb::GetImageResponse, Status> {
         let image = self.images.iter().find(|image| image.tags.contains(&asked.name)).cloned();
-        let image = image.ok_or_else(|| Status::not_found(format!("No such image: {}", asked.name)))?;
+        let image =
+            image.ok_or_else(|| Status::not_found(format!("No such image: {}", asked.name)))?;
         Ok(pb::GetImageResponse { image: Some(image), has_dockerfile: None })
     }
 

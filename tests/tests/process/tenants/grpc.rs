@@ -31,7 +31,7 @@ enum Rule {
 const RULES: &[(Rule, &str, &str)] = &[
     (Owned, "ArchivePaths", "StatPath"),
     (Owned, "Archives", "Stat Export Import"),
-    (Closed, "BackupBroker", "UploadBackup ReportBackups"),
+    (Closed, "BackupBroker", "UploadBackup"),
     (Closed, "BackupCoverage", "FollowBackup ReportCoverage CompareVolume"),
     (Closed, "Restores", "GetRestore BeginRestore RecordRestoreSave CancelRestore FinishRestore"),
     (Closed, "BackupLineage", "DeclareOrigin GetLineage AcceptBranch RecordProofs ReportFlaws SaveData"),
@@ -59,7 +59,7 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Closed, "Invitations", "CreateInvitation ListInvitations RemoveInvitation UpdateInvitation
         CloseInvitation RenewInvitation"),
     (Owned, "Invitations", "PreviewInvitation AcceptInvitation"),
-    (Closed, "Loans", "UpdateLoan GetLoan SpendRequest"),
+    (Closed, "Loans", "GetLoan SpendRequest"),
     (Closed, "LocalTasks", "ListLocalTasks KillLocalTask"),
     (Closed, "LocalStores", "ListLocalStores"),
     (Closed, "LogBroker", "Subscribe Publish"),
@@ -97,7 +97,7 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Filtered, "Routes", "ListRoutes"),
     (Closed, "SharedImages", "ShareImage"),
     (Filtered, "SharedImages", "ListSharedImages"),
-    (Owned, "Sources", "GetSources SaveSources"),
+    (Owned, "Sources", "GetSources"),
     (Filtered, "StackExpiries", "ListStackExpiries"),
     (Owned, "Stacks", "RollbackStack"),
     (Filtered, "Stacks", "ListPrunedServices"),
@@ -125,7 +125,10 @@ const RULES: &[(Rule, &str, &str)] = &[
 pub(super) async fn walk(class: &Class, neighbour: &Neighbour) -> Result<()> {
     let own = Own {
         service: get::<pb::Service>(class, "Control/GetService", "ann_web").await?,
-        image: get::<pb::GetImageResponse>(class, "NodeControl/GetImage", "ann/app:1").await?.image.unwrap_or_default(),
+        image: get::<pb::GetImageResponse>(class, "NodeControl/GetImage", "ann/app:1")
+            .await?
+            .image
+            .unwrap_or_default(),
         wasm: fs::read(class.daemon.dir().join("app.wasm"))?,
         outside: class.outside.local_addr()?.to_string(),
     };

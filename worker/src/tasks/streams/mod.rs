@@ -10,7 +10,7 @@ mod terminal;
 use std::future::{pending, poll_fn};
 use std::sync::Arc;
 
-use futures_util::{StreamExt};
+use futures_util::StreamExt;
 use prost::Message;
 use skep_api::{Error, Id, Task};
 use skep_runtime::{

@@ -12,7 +12,7 @@ use skep_store::NodeStores;
 use skep_wire::pb::log_broker_client::LogBrokerClient;
 use skep_wire::pb::store_broker_client::StoreBrokerClient;
 use skep_wire::pb::store_job_reply::Reply;
-use skep_wire::{LOG_REFUSAL_KEY, LogSource, from_status, pb, Job, STORE_DATA_BYTES_MAX};
+use skep_wire::{Job, LOG_REFUSAL_KEY, LogSource, STORE_DATA_BYTES_MAX, from_status, pb};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;

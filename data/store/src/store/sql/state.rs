@@ -8,8 +8,8 @@
 //! | counters or pragmas | they are restored |
 //! | a temporary object or an attached database, or has read `data_version` | every call fails |
 
-use skep_wire::{pb};
 use rusqlite::Connection;
+use skep_wire::pb;
 
 use super::counters::Counters;
 

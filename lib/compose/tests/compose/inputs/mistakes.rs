@@ -60,7 +60,10 @@ fn a_refusal_by_the_managers_gets_the_line_of_its_key() {
     let service = |name: &str| Subject::Object { kind: "service".into(), name: name.into() };
     let option = Error::invalid_option("skep.schedule", "no");
     assert_eq!(hint(no().about(Subject::Port(2377))), "see c.yml, line 4, column 5");
-    assert_eq!(hint(no().in_setting("ports").about(service("s_web"))), "see c.yml, line 4, column 5");
+    assert_eq!(
+        hint(no().in_setting("ports").about(service("s_web"))),
+        "see c.yml, line 4, column 5"
+    );
     assert_eq!(hint(option.about(service("s_web"))), "see c.yml, line 6, column 7");
     assert_eq!(hint(no().about(service("s_web"))), "see c.yml, line 2, column 3");
     assert_eq!(hint(no().about(service("other"))), "");

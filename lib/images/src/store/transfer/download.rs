@@ -287,9 +287,11 @@ impl ImageSource<'_> {
         let download = Download { request, base_path, progress, sink, room, progressed };
         let failed = |error: Error| match error.kind {
             // The managers' copies are damaged too, which no retry changes.
-            ErrorKind::FailedPrecondition => {
-                ImageError::Damaged { path: blob.to_string().into(), reason: error.message, is_blob: true }
-            }
+            ErrorKind::FailedPrecondition => ImageError::Damaged {
+                path: blob.to_string().into(),
+                reason: error.message,
+                is_blob: true,
+            },
             _ => ImageError::Peer { name: self.name.clone(), reason: error.message },
         };
         self.downloader.run(download).await.map(drop).map_err(failed)

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use skep_api::{Error, ErrorCode, Result, Service, ErrorKind};
+use skep_api::{Error, ErrorCode, ErrorKind, Result, Service};
 
 use super::{Cause, Needs, Resource, state_of};
 use crate::query::live::earlier_version_hint;
@@ -90,9 +90,12 @@ impl Needs<'_> {
             Resource::Store { owner, label, node } => {
                 let node = node.map(|node| format!("@{node}")).unwrap_or_default();
                 let services = self.services().join(", ");
-                Error::new(ErrorKind::FailedPrecondition, format!("store {owner}/{label}{node} is in use by {services}"))
-                    .with_code(ErrorCode::StoreInUse)
-                    .hint("remove these services first, or add `--force`")
+                Error::new(
+                    ErrorKind::FailedPrecondition,
+                    format!("store {owner}/{label}{node} is in use by {services}"),
+                )
+                .with_code(ErrorCode::StoreInUse)
+                .hint("remove these services first, or add `--force`")
             }
             Resource::Image { name, .. } => {
                 self.view.image_conflict(service, name, &|used| self.is_image(used))?

@@ -17,7 +17,11 @@
 
 use std::path::{Component, Path};
 
-use skep_api::{Destination, EXTRA_HOSTS_LABEL, Error, ErrorKind, LogGrant, MountKind, PortConfig, PublishMode, Result, RouteSpec, Service, ServiceOptions, ServiceSpec, Task, TaskState, Tenant, excerpt, format_duration, parse_extra_hosts, ErrorDetail};
+use skep_api::{
+    Destination, EXTRA_HOSTS_LABEL, Error, ErrorDetail, ErrorKind, LogGrant, MountKind, PortConfig,
+    PublishMode, Result, RouteSpec, Service, ServiceOptions, ServiceSpec, Task, TaskState, Tenant,
+    excerpt, format_duration, parse_extra_hosts,
+};
 
 use super::grant::{LOG_FILES_MAX, STOP_GRACE_MAX, fit_log, log_bytes};
 use crate::query::tenancy::hosts::{covers, is_reserved_host, matches_wildcard};
@@ -243,7 +247,7 @@ impl Check<'_> {
         let value = if value.is_empty() { "none" } else { value };
         self.denied(&format!("{what} ({setting}: {value})"))
             .hint(format!("an administrator can allow it with `skep tenant update --{setting}`"))
-.with_detail(ErrorDetail::ChangePolicy(setting.to_owned()))
+            .with_detail(ErrorDetail::ChangePolicy(setting.to_owned()))
     }
 
     fn denied(&self, what: &str) -> Error {

@@ -49,7 +49,9 @@ fn check_llm_token(spec: &ServiceSpec, endpoint: &LlmEndpoint) -> Result<()> {
 fn check_unscheduled(spec: &ServiceSpec) -> Result<()> {
     if spec.is_scheduled() {
         let rule = "a scheduled job runs only on its schedule";
-        return Err(Error::invalid_option(BEFORE_UPDATE, rule).hint("remove one of the two options"));
+        return Err(
+            Error::invalid_option(BEFORE_UPDATE, rule).hint("remove one of the two options")
+        );
     }
     Ok(())
 }

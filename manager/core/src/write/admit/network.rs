@@ -2,7 +2,9 @@
 
 use std::net::Ipv4Addr;
 
-use skep_api::{Error, ErrorKind, Id, IdGen, Ipam, Meta, Network, NetworkSpec, Result, Subnet, Subject};
+use skep_api::{
+    Error, ErrorKind, Id, IdGen, Ipam, Meta, Network, NetworkSpec, Result, Subject, Subnet,
+};
 
 use super::{Admitted, name};
 use crate::query::needs::{Removal, Resource};
@@ -35,7 +37,9 @@ pub fn refuse_predefined(name: &str) -> Result<()> {
         ),
         _ => return Ok(()),
     };
-    Err(Error::not_found(format!("network {name} not found: {why}")).hint(instead).about(Subject::Network(name.to_owned())))
+    Err(Error::not_found(format!("network {name} not found: {why}"))
+        .hint(instead)
+        .about(Subject::Network(name.to_owned())))
 }
 
 /// Admits a new network. The leader loop allocates its subnet.

@@ -43,7 +43,8 @@ pub(super) fn check_sleep(spec: &ServiceSpec) -> Result<()> {
     }
     if !matches!(spec.mode, Mode::Replicated { .. }) {
         let rule = format!("a {} service does not scale", spec.mode.name());
-        return Err(Error::invalid_option(label, rule).hint("this option applies to replicated services only"));
+        return Err(Error::invalid_option(label, rule)
+            .hint("this option applies to replicated services only"));
     }
     if spec.endpoint.mode == EndpointMode::DnsRoundRobin {
         return refused(

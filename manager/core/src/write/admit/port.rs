@@ -84,7 +84,8 @@ pub(crate) fn check_conflicts(view: &View, id: Id<Service>, spec: &ServiceSpec) 
                 "port '{}' is already in use by service '{}' ({}) as {kind}",
                 port.published, other.spec.name, other.id
             ))
-            .hint("publish another port, or remove that service").in_setting("ports"));
+            .hint("publish another port, or remove that service")
+            .in_setting("ports"));
         }
     }
     Ok(())

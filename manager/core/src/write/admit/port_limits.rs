@@ -73,7 +73,8 @@ fn check(view: &View, stack: Option<&str>, port: &PortConfig) -> Result<()> {
         || (port.protocol == Protocol::Tcp && managers.any(|(_, own)| own.parse() == Ok(number)))
     {
         return Err(Error::invalid(format!("port {number} is reserved for traffic between nodes"))
-            .hint("publish another port").about(Subject::Port(number)));
+            .hint("publish another port")
+            .about(Subject::Port(number)));
     }
     let Some(addr) = port.host_ip() else { return Ok(()) };
     let refused = |kind, rule: &str| {
@@ -81,7 +82,8 @@ fn check(view: &View, stack: Option<&str>, port: &PortConfig) -> Result<()> {
     };
     if stack.is_some() {
         return Err(refused(ErrorKind::PermissionDenied, "swarm-wide access")
-            .hint("remove the address, or ask an administrator to publish the port").about(Subject::Port(number)));
+            .hint("remove the address, or ask an administrator to publish the port")
+            .about(Subject::Port(number)));
     }
     Ok(())
 }

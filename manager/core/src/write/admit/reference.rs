@@ -42,7 +42,8 @@ fn refuse_missing(kind: &str, missing: Vec<String>) -> Result<()> {
     match missing.is_empty() {
         true => Ok(()),
         false => Err(Error::invalid(format!("{kind}{plural} not found: {}", missing.join(", ")))
-            .hint(format!("create it first: `skep {kind} create NAME FILE`")).in_setting(&format!("{kind}s"))),
+            .hint(format!("create it first: `skep {kind} create NAME FILE`"))
+            .in_setting(&format!("{kind}s"))),
     }
 }
 

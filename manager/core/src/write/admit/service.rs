@@ -160,7 +160,8 @@ pub(super) fn draft_update(
     if kind(&spec.mode) != kind(&service.spec.mode) {
         let message = "service mode change is not allowed";
         return Err(Error::new(ErrorKind::Unimplemented, message)
-            .hint("remove the service and create it again").in_setting("deploy.mode"));
+            .hint("remove the service and create it again")
+            .in_setting("deploy.mode"));
     }
     // A request without credentials must not remove those that nodes pull with.
     let component = &mut spec.task.component;

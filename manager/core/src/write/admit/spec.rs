@@ -159,7 +159,8 @@ fn check_mounts(component: &ComponentSpec) -> Result<()> {
             MountKind::Tmpfs { .. } => ("tmpfs", None),
         };
         let refuse = |reason: String| {
-            Err(Error::invalid(format!("invalid mount config for type \"{kind}\": {reason}")).in_setting("volumes"))
+            Err(Error::invalid(format!("invalid mount config for type \"{kind}\": {reason}"))
+                .in_setting("volumes"))
         };
         if !target.starts_with('/') {
             let reason = format!("invalid mount path: '{target}' mount path must be absolute");
@@ -239,7 +240,8 @@ fn check_placement(placement: &Placement) -> Result<()> {
     for constraint in &placement.constraints {
         Constraint::parse(constraint).map_err(|error| {
             Error::invalid(error.to_string())
-                .hint(format!("`{constraint}`: write it like `node.labels.storage == raid`")).in_setting("deploy.placement.constraints")
+                .hint(format!("`{constraint}`: write it like `node.labels.storage == raid`"))
+                .in_setting("deploy.placement.constraints")
         })?;
     }
     Ok(())

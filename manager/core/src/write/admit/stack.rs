@@ -6,7 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Compat, ConfigSpec, Error, Id, IdGen, Meta, NetworkSpec, OrderBy, Result, RouteSpec, STACK_LABEL, SecretSpec, Service, ServiceSpec, Subject};
+use skep_api::{
+    Compat, ConfigSpec, Error, Id, IdGen, Meta, NetworkSpec, OrderBy, Result, RouteSpec,
+    STACK_LABEL, SecretSpec, Service, ServiceSpec, Subject,
+};
 
 use super::action::{Action, Actions, Verb};
 use super::secret_variables::VARIABLE_LABEL;
@@ -415,7 +418,8 @@ fn check_external(view: &View, names: &[String]) -> Result<()> {
             "network {name:?} is declared as external, but could not be found. You need to create \
              a swarm-scoped network before the stack is deployed"
         ))
-        .hint("remove `external` to let the stack create the network").about(Subject::Network(name.clone()))),
+        .hint("remove `external` to let the stack create the network")
+        .about(Subject::Network(name.clone()))),
         None => Ok(()),
     }
 }
@@ -423,7 +427,7 @@ fn check_external(view: &View, names: &[String]) -> Result<()> {
 /// Names the rejected stack object in the error.
 pub(super) fn failed(act: &str, kind: &str, name: &str, error: Error) -> Error {
     Error { message: format!("failed to {act} {kind} {name}: {}", error.message), ..error }
-.about(Subject::Object { kind: kind.to_owned(), name: name.to_owned() })
+        .about(Subject::Object { kind: kind.to_owned(), name: name.to_owned() })
 }
 
 impl StackRequest {
