@@ -447,11 +447,11 @@ pub(crate) fn is_managers(path: &str) -> bool {
     rule.is_some_and(|rule| rule.manager && !rule.worker)
 }
 
-pub(crate) pub(crate) fn node_removed(node: &str) -> Error {
+pub(crate) fn node_removed(node: &str) -> Error {
     denied(format!("node {node} was removed from swarm")).with_code(ErrorCode::NodeRemoved)
 }
 
-fn denied(why: String) -> Error {
+pub(crate) fn denied(why: String) -> Error {
     Error::new(ErrorKind::PermissionDenied, format!("Permission denied: {why}"))
 }
 

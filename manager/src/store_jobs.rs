@@ -11,8 +11,8 @@ use futures_util::stream::{self, Stream};
 use parking_lot::{Mutex, MutexGuard};
 use skep_api::{Error, ErrorKind, Id, Node, Result, TenantStorage};
 use skep_manager_core::StoreName;
-use skep_wire::{Job, pb};
 use skep_wire::pb::store_job_reply::Reply;
+use skep_wire::{Job, pb};
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Streaming;
 
@@ -127,7 +127,8 @@ impl StoreJobs {
             move |(mut waiting, mut sent)| async move {
                 let is_new = |(id, it): &(&u64, &Waiting)| it.node == node && !sent.contains(*id);
                 let jobs = {
-                    let all = waiting.wait_for(|all| all.iter().any(|it| is_new(&it))).await.ok()?;
+                    let all =
+                        waiting.wait_for(|all| all.iter().any(|it| is_new(&it))).await.ok()?;
                     let new = all.iter().filter(is_new).map(|(id, _)| *id).collect();
                     sent = all.keys().copied().collect();
                     new

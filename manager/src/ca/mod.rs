@@ -15,7 +15,10 @@ mod token;
 use std::sync::Arc;
 
 use pem::{EncodeConfig, LineEnding, Pem};
-use skep_api::{Authority, Caller, ClusterSpec, Error, ErrorKind, Id, IdGen, Meta, Node, Peer, Result, SecretBytes, Time};
+use skep_api::{
+    Authority, Caller, ClusterSpec, Error, ErrorKind, Id, IdGen, Meta, Node, Peer, Result,
+    SecretBytes, Time,
+};
 use skep_manager_core::View;
 use skep_wire::pb;
 use tokio::sync::Mutex;

@@ -108,8 +108,7 @@ impl pb::backup_broker_server::BackupBroker for Backups {
         let node = node(&request).map_err(|error| to_status(&error))?;
         let mut messages = Box::new(request.into_inner());
         let header = next(&mut messages).await.map_err(|error| to_status(&error))?;
-        let accepted =
-            self.accept(node, header).await.map_err(|error| to_status(&error))?;
+        let accepted = self.accept(node, header).await.map_err(|error| to_status(&error))?;
         let (generation, time_ns) = (accepted.snapshot.generation(), accepted.date.as_nanos());
         let response = pb::BackupUploaded { generation, time_ns };
         let (this, again) = (self.clone(), response.clone());
@@ -119,15 +118,10 @@ impl pb::backup_broker_server::BackupBroker for Backups {
         };
         answer(Ok(stream::iter([Ok(response)]).chain(stream::once(stored)).boxed()))
     }
-
 }
 
 impl Backups {
-    async fn accept(
-        &self,
-        node: Id<Node>,
-        header: pb::BackupUpload,
-    ) -> Result<Accepted> {
+    async fn accept(&self, node: Id<Node>, header: pb::BackupUpload) -> Result<Accepted> {
         let session = self.session().await.map_err(|error| match error.kind {
             // To a node, that kind means that its generation is void.
             ErrorKind::NotFound => Error { kind: ErrorKind::Unavailable, ..error },

@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use skep_api::{Error, ErrorKind, Id, Node, NodeState, Result, Time};
-use skep_wire::pb::restore_volume_request::Intent;
 use skep_backup::{Location, PublicKey, Target};
 use skep_manager_core::backup::{self, BackupSettings};
 use skep_manager_core::{View, volume_moves};
-use skep_wire::{from_status, pb, to_status, Job};
+use skep_wire::pb::restore_volume_request::Intent;
+use skep_wire::{Job, from_status, pb, to_status};
 use tonic::{Request, Status, Streaming};
 
 use super::Control;
 use crate::continuous_backup::{Backups, check_managers, disabled, open_target};
 use crate::response::{Messages, RpcResult, answer};
-use crate::store_jobs::{StoreJobs};
+use crate::store_jobs::StoreJobs;
 
 /// The names in one message of a listing: 1 MB at most.
 const NAMES_PER_MESSAGE: usize = 1000;
@@ -209,7 +209,8 @@ impl BackupService {
     ) -> Result<Option<Time>> {
         let mut message = next(&mut upload).await?;
         let (name, intent) = (message.name.clone(), message.intent());
-        let id = |text: &String| text.parse::<Id<Node>>().map_err(|_| Error::invalid("invalid node ID"));
+        let id =
+            |text: &String| text.parse::<Id<Node>>().map_err(|_| Error::invalid("invalid node ID"));
         let lost = id(&message.lost_node)?;
         let separate = message.separate_nodes.iter().map(id).collect::<Result<BTreeSet<_>>>()?;
         if intent == Intent::Create {
@@ -224,7 +225,11 @@ impl BackupService {
         }
         let volume = (name.clone(), node);
         let replacing = match message.saves_replaced && intent == Intent::Replace {
-            true => self.backups.replace_volume(volume.clone(), message.undo_ns.map(Time::from_nanos)).await?,
+            true => {
+                self.backups
+                    .replace_volume(volume.clone(), message.undo_ns.map(Time::from_nanos))
+                    .await?
+            }
             false => None,
         };
         grant.saves_files = replacing.is_some();
@@ -433,10 +438,8 @@ fn destination(
         return backup::volume_destination(view, node, name);
     }
     view.find_node(&node.to_string())?;
-    let mut grant = skep_api::StorageGrant {
-        replaces_files: intent == Intent::Replace,
-        ..Default::default()
-    };
+    let mut grant =
+        skep_api::StorageGrant { replaces_files: intent == Intent::Replace, ..Default::default() };
     if let Some(held) = view.held_volume(name, node).or(view.missing_volume(name, node).cloned()) {
         let owner = view.tenants().find(|tenant| held.tenant.as_ref() == Some(&tenant.id));
         grant.tenant = owner.map(|tenant| tenant.storage());

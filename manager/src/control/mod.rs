@@ -386,14 +386,20 @@ impl pb::control_server::Control for Control {
         }))
     }
 
-    async fn update_node(&self, request: Request<pb::UpdateNodeRequest>) -> RpcResult<pb::UpdateNodeResponse> {
+    async fn update_node(
+        &self,
+        request: Request<pb::UpdateNodeRequest>,
+    ) -> RpcResult<pb::UpdateNodeResponse> {
         let before = self.view();
         let node = self.dated(self.rewrite_node(request.into_inner()).await)?.into_inner();
         let warnings = stores::drain_warnings(&before, &self.view(), &node.id);
         answer(Ok(pb::UpdateNodeResponse { node: Some(node), warnings }))
     }
 
-    async fn remove_node(&self, request: Request<pb::RemoveNodeRequest>) -> RpcResult<pb::RemoveNodeResponse> {
+    async fn remove_node(
+        &self,
+        request: Request<pb::RemoveNodeRequest>,
+    ) -> RpcResult<pb::RemoveNodeResponse> {
         let request = request.into_inner();
         let find = |view: &'_ View, name: &str| -> Result<(Id<_>, String)> {
             view.find_node(name).map(|node| (node.id, node.description.hostname.clone()))
@@ -402,9 +408,9 @@ impl pb::control_server::Control for Control {
         let force = if request.force { Force::Yes } else { Force::No };
         let admit = |view: &'_ View, id| admit_remove_node(view, id, force);
         let before = self.view();
-        let pb::Removed { id, name } = answer(self.0.remove(&request.id, find, admit).await)?.into_inner();
-        let warnings =
-            id.parse().map(|id| skep_manager_core::sole_data_warnings(&before, id));
+        let pb::Removed { id, name } =
+            answer(self.0.remove(&request.id, find, admit).await)?.into_inner();
+        let warnings = id.parse().map(|id| skep_manager_core::sole_data_warnings(&before, id));
         answer(Ok(pb::RemoveNodeResponse { id, name, warnings: warnings.unwrap_or_default() }))
     }
 
@@ -515,7 +521,10 @@ impl pb::control_server::Control for Control {
         self.dated(Ok(pb::ListNetworksResponse { networks }))
     }
 
-    async fn remove_network(&self, request: Request<pb::RemoveNetworkRequest>) -> RpcResult<pb::Removed> {
+    async fn remove_network(
+        &self,
+        request: Request<pb::RemoveNetworkRequest>,
+    ) -> RpcResult<pb::Removed> {
         answer(self.0.remove_network(request.get_ref()).await)
     }
 

@@ -68,7 +68,8 @@ impl Inner {
         let provenance = Provenance::new(request.commit.clone(), request.message.clone())?;
         let this = Self { provenance, ..self.offering_shell(request.offers_shell) };
         let tried = if request.dry_run { request.services.clone() } else { Vec::new() };
-        let done = this.deploy(request, expires.as_deref(), &skep_manager_core::admit_stack).await?;
+        let done =
+            this.deploy(request, expires.as_deref(), &skep_manager_core::admit_stack).await?;
         for spec in tried {
             this.check_binds(&ServiceSpec::try_from(spec)?).await?;
         }

@@ -4,8 +4,8 @@ use skep_api::{Result, Service, Time};
 use skep_manager_core::{
     View, admit_node_runs, run_totals, schedule_status, volume_moves, zoned_time,
 };
-use skep_wire::{pb};
-use tonic::{Request};
+use skep_wire::pb;
+use tonic::Request;
 
 use super::{Control, Inner};
 use crate::response::{RpcResult, answer};

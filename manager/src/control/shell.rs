@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use skep_api::shell::{FILE, IMAGE, missing};
-use skep_api::{Error, Id, Result, Service, ServiceSpec, ErrorDetail};
+use skep_api::{Error, ErrorDetail, Id, Result, Service, ServiceSpec};
 use skep_manager_core::{
     Change, admit_put_image, has_entry_script, health_script_warning, rotation_warnings,
     runs_in_shell,

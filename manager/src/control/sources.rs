@@ -39,7 +39,6 @@ impl pb::sources_server::Sources for Control {
         };
         answer(Box::pin(read).await)
     }
-
 }
 
 impl Control {

@@ -23,7 +23,7 @@ use skep_manager_core::{
 use skep_wire::pb::store_job_reply::Reply;
 use skep_wire::pb::task_streams_server::{TaskStreams, TaskStreamsServer};
 use skep_wire::task_stream::INPUT_BYTES_MAX;
-use skep_wire::{pb, to_status, Job};
+use skep_wire::{Job, pb, to_status};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -32,7 +32,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::commands::{Call, MESSAGES_MAX, SILENCE_MAX, first};
 use super::{Control, StoreService};
 use crate::response::{Messages, RpcResult};
-use crate::store_jobs::{RunningJob};
+use crate::store_jobs::RunningJob;
 
 /// How long a stream waits for a service that scales to zero. It then takes a task that is still starting.
 const WAKE_MAX: Duration = Duration::from_secs(30);
@@ -102,11 +102,7 @@ impl StoreService {
 }
 
 impl TaskStreamService {
-    async fn open(
-        &self,
-        control: &Control,
-        mut start: pb::TaskStreamStart,
-    ) -> Result<Opened> {
+    async fn open(&self, control: &Control, mut start: pb::TaskStreamStart) -> Result<Opened> {
         if let Some(attach) = start.attach.take() {
             return self.attach(control, start, attach).await;
         }

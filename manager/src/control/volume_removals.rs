@@ -2,7 +2,7 @@
 
 use skep_api::{Error, ErrorKind, Result};
 use skep_manager_core::{Removal, Resource};
-use skep_wire::{pb, Job};
+use skep_wire::{Job, pb};
 use tonic::Request;
 
 use super::continuous_backup::BackupService;

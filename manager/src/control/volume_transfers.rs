@@ -12,7 +12,7 @@ use skep_manager_core::View;
 use skep_manager_core::volume_moves::{
     self, Check, LARGE_COPIES_MAX, Load, Outcome, SHARED_BYTES_MAX, Transfer,
 };
-use skep_wire::{pb, Job};
+use skep_wire::{Job, pb};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;

@@ -27,7 +27,10 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use prost::Message;
-use skep_api::{Caller, Error, ErrorKind, Id, IdGen, Node, NodeDescription, NodeState, Peer, Result, Skew, TaskReport, Time};
+use skep_api::{
+    Caller, Error, ErrorKind, Id, IdGen, Node, NodeDescription, NodeState, Peer, Result, Skew,
+    TaskReport, Time,
+};
 use skep_manager_core::enrolment::Join;
 use skep_manager_core::{Change, Object};
 use skep_wire::{pb, to_status};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use openraft::AnyError;
-use skep_api::{Error, ErrorKind, Id, Node, Result, ErrorCode};
+use skep_api::{Error, ErrorCode, ErrorKind, Id, Node, Result};
 use skep_raft::{DiskFault, Failure, Host, PingReply, Progress, ProgressStore};
 use skep_wire::pb::raft_client::RaftClient;
 use skep_wire::{from_status, pb};

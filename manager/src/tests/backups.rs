@@ -143,7 +143,8 @@ async fn a_node_uploads_only_its_own_data() {
         ..Default::default()
     };
     let stores = vec![progress(other, "forged"), progress(own, &superseded)];
-    let mut leader = pb::backup_coverage_client::BackupCoverageClient::new(serve(&world.manager, thief));
+    let mut leader =
+        pb::backup_coverage_client::BackupCoverageClient::new(serve(&world.manager, thief));
     let report = Some(pb::BackupReport { stores, ..Default::default() });
     let orders = leader.report_coverage(pb::CoverageReport { report, ..Default::default() }).await;
     assert_eq!(orders.unwrap().into_inner().orders.unwrap().void_generations, [superseded]);

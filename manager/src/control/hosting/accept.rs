@@ -8,7 +8,10 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use skep_api::{Author, Caller, Digest, Error, ErrorKind, IdGen, NodeState, OrderBy, Provenance, Result, RevisionOrigin, RoutePorts, RouteSpec, RouteTls, Service, Time};
+use skep_api::{
+    Author, Caller, Digest, Error, ErrorKind, IdGen, NodeState, OrderBy, Provenance, Result,
+    RevisionOrigin, RoutePorts, RouteSpec, RouteTls, Service, Time,
+};
 use skep_manager_core::hosting::{
     self, Invitation, Starter, VISITOR_NAME_RULE, check_visitor_name,
 };

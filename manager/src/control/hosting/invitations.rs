@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{Digest, Error, RateLimit, Result, Tenant, excerpt, format_duration, ErrorDetail};
+use skep_api::{Digest, Error, ErrorDetail, RateLimit, Result, Tenant, excerpt, format_duration};
 use skep_manager_core::hosting::{
     Invitation, InvitationUpdate, LinkChange, Loan, Starter, TenantTemplate,
     VISITOR_NAME_BYTES_MAX, admit_share_image,

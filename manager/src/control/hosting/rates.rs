@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use parking_lot::Mutex;
-use skep_api::{Digest, Error, ErrorKind, RateLimit, RefillRate, Remote, TokenBucket, ErrorDetail};
+use skep_api::{Digest, Error, ErrorDetail, ErrorKind, RateLimit, RefillRate, Remote, TokenBucket};
 use skep_manager_core::hosting::Invitation;
 use tokio::time::Instant;
 

@@ -3,12 +3,12 @@
 use futures_util::StreamExt;
 use skep_api::{Error, ErrorKind, Result, StoreHome, StoreRecord};
 use skep_manager_core::{StoreCopy, StoreName};
-use skep_wire::{pb, to_status, Job};
+use skep_wire::{Job, pb, to_status};
 use tonic::Request;
 
 use super::{StoreService, chunks, home, info, ready_node};
 use crate::response::{Messages, RpcResult, answer};
-use crate::store_jobs::{RunningJob};
+use crate::store_jobs::RunningJob;
 
 #[skep_async_impl::async_impl]
 impl pb::store_catalog_server::StoreCatalog for StoreService {

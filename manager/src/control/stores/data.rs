@@ -6,12 +6,12 @@ use skep_api::{Error, ErrorKind, Result, StoreRecord};
 use skep_manager_core::{StoreName, View, note_action};
 use skep_wire::pb::access_store::Access;
 use skep_wire::pb::store_data_server::{StoreData, StoreDataServer};
-use skep_wire::{STORE_DATA_BYTES_MAX, pb, to_status, Job};
+use skep_wire::{Job, STORE_DATA_BYTES_MAX, pb, to_status};
 use tonic::{Request, Response, Status};
 
 use super::{StoreService, ready_node};
 use crate::response::{Messages, RpcResult};
-use crate::store_jobs::{RunningJob};
+use crate::store_jobs::RunningJob;
 
 #[skep_async_impl::async_impl]
 impl StoreData for StoreService {

@@ -8,8 +8,8 @@ use prost::Message;
 use skep_api::{CollectMap, Id, Node, NodeState, StoreHome, StoreRecord};
 use skep_manager_core::replication::job_node;
 use skep_manager_core::{StoreCopy, StoreName, View};
-use skep_wire::{pb, Job};
 use skep_wire::pb::store_details::State;
+use skep_wire::{Job, pb};
 
 use super::{StoreService, home, info};
 

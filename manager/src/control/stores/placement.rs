@@ -10,14 +10,14 @@ use skep_api::{Error, ErrorKind, Id, Node, Quota, Result, StoreHome, StoreRecord
 use skep_data_core::placement::{Source, Step};
 use skep_manager_core::replication::job_node;
 use skep_manager_core::{StoreName, StorePlan, View};
-use skep_wire::{from_status, pb, Job};
+use skep_wire::{Job, from_status, pb};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Status, Streaming};
 
 use super::reports::decode;
 use super::{StoreService, home, info};
-use crate::store_jobs::{RunningJob};
+use crate::store_jobs::RunningJob;
 
 /// How long a store's first use waits for the nodes' reports after a restore: half of a call's time.
 const REPORTS_WAIT: Duration = Duration::from_secs(5);

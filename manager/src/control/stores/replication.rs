@@ -10,7 +10,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use prost::Message;
 use skep_api::{Error, ErrorKind, Id, Node, NodeState, Result, StoreHome, StoreRecord};
 use skep_manager_core::{StoreName, View, replication};
-use skep_wire::{pb, to_status, Job};
+use skep_wire::{Job, pb, to_status};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
