@@ -7,8 +7,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use skep_wire::{ANSWER_BYTES_MAX, UserChannel, pb, user_channel};
 use tonic::transport::Channel;
 
-use crate::failure::{Failure, refused};
-
 /// Clients of the node's services. Cheap to clone: they share one connection.
 #[derive(Debug, Clone)]
 pub(crate) struct Api {
