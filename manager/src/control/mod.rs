@@ -25,6 +25,7 @@ mod list;
 mod membership;
 mod names;
 mod networks;
+mod node_removal;
 mod problems;
 mod projects;
 mod pruned;
@@ -58,11 +59,11 @@ use skep_api::{
 };
 use skep_images::ImageStore;
 use skep_manager_core::{
-    Force, View, admit_create_config, admit_create_network, admit_create_secret, admit_kill_task,
-    admit_remove_access, admit_remove_config, admit_remove_image, admit_remove_node,
-    admit_remove_secret, admit_remove_service, admit_rotate_config, admit_rotate_secret,
-    admit_update_cluster, admit_update_config, admit_update_node, admit_update_secret,
-    admit_update_settings, explain_service, refuse_predefined, unmet_dependencies,
+    View, admit_create_config, admit_create_network, admit_create_secret, admit_kill_task,
+    admit_remove_access, admit_remove_config, admit_remove_image, admit_remove_secret,
+    admit_remove_service, admit_rotate_config, admit_rotate_secret, admit_update_cluster,
+    admit_update_config, admit_update_node, admit_update_secret, admit_update_settings,
+    explain_service, refuse_predefined, unmet_dependencies,
 };
 use skep_wire::pb;
 use tokio_util::sync::CancellationToken;
@@ -400,18 +401,7 @@ impl pb::control_server::Control for Control {
         &self,
         request: Request<pb::RemoveNodeRequest>,
     ) -> RpcResult<pb::RemoveNodeResponse> {
-        let request = request.into_inner();
-        let find = |view: &'_ View, name: &str| -> Result<(Id<_>, String)> {
-            view.find_node(name).map(|node| (node.id, node.description.hostname.clone()))
-        };
-        crate::roles::wait_until_unseated(&self.0.group, &request.id).await;
-        let force = if request.force { Force::Yes } else { Force::No };
-        let admit = |view: &'_ View, id| admit_remove_node(view, id, force);
-        let before = self.view();
-        let pb::Removed { id, name } =
-            answer(self.0.remove(&request.id, find, admit).await)?.into_inner();
-        let warnings = id.parse().map(|id| skep_manager_core::sole_data_warnings(&before, id));
-        answer(Ok(pb::RemoveNodeResponse { id, name, warnings: warnings.unwrap_or_default() }))
+        answer(self.0.remove_node(request.get_ref()).await)
     }
 
     async fn create_secret(&self, request: Request<pb::SecretSpec>) -> RpcResult<pb::Created> {
