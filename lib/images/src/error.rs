@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use skep_api::{Bytes, Error, ErrorCode, ErrorDetail, ErrorKind};
+use skep_api::{Bytes, Digest, Error, ErrorCode, ErrorDetail, ErrorKind};
 
 const REMOVE_IMAGES: &str = "remove images with `skep image rm` (for a worker-only node, run it on a \
                              manager with `-H ssh://NODE`)";

@@ -90,7 +90,7 @@ impl Host for ManagerHost {
         match (&failure, self.space.monitor().fault()) {
             (Failure::RolledBack, _) => rolled_back(),
             (Failure::Removed, _) => Error::new(ErrorKind::FailedPrecondition, failure.to_string())
-.with_code(ErrorCode::MemberRemoved)
+                .with_code(ErrorCode::MemberRemoved)
                 .hint(
                     "this manager was demoted or removed while it was offline; if it does not \
                      take its new role, run `skep swarm leave --force` here, then `skep swarm join`",

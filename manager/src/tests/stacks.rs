@@ -171,8 +171,12 @@ async fn a_write_that_gives_something_up_is_left_out_while_its_client_wants_the_
     deploy("TOKEN=2", false).await;
     let web = || world.manager.view().service_named("s_web").expect("there").clone();
     let targets = vec![pb::RollbackTarget { service: web().id.to_string(), version: None }];
-    let request =
-        pb::RollbackStackRequest { stack: "s".into(), targets, remove: vec![], losses_first: true };
+    let request = pb::RollbackStackRequest {
+        stack: "s".into(),
+        targets,
+        losses_first: true,
+        ..Default::default()
+    };
     let listed = StacksClient::new(world.channel.clone()).rollback_stack(request).await.unwrap();
     assert!(listed.get_ref().losses.iter().any(|it| it.contains("variable TOKEN")));
     assert_eq!(web().spec.task.component.env, ["TOKEN=2"]);

@@ -58,7 +58,7 @@ async fn digest(path: &Path) -> Option<Digest> {
     tokio::task::spawn_blocking(move || digest_of(&bytes)).await.ok()
 }
 
-/// The daemon responds at once if it does not need it. An older one refuses an image without a name.
+/// The daemon responds at once if it does not need it.
 async fn send(client: &Client, path: &Path, upcoming: pb::UpcomingInterpreter) -> CliResult<()> {
     let chunks = image::chunks(Box::new(tokio::fs::File::open(path).await?));
     let messages = chunks.map(|data| pb::LoadImageRequest { data, ..Default::default() });
