@@ -39,7 +39,9 @@ async fn code_is_compiled_once_and_a_damaged_entry_again() {
     let gone = Path::new("/nonexistent");
     let component = restarted.prepare(digest, gone).await.unwrap();
     assert_eq!(written(&entry), first);
-    let sandbox = restarted.start(&component, Stage::default().plan("x", &["3"])).unwrap();
+    let sandbox = restarted
+        .start(&component, Stage::default().plan("x", &["3"]), Default::default())
+        .unwrap();
     assert_eq!(sandbox.wait().await, Outcome::Exited(3));
 
     let mut bytes = std::fs::read(&entry).unwrap();
@@ -51,7 +53,9 @@ async fn code_is_compiled_once_and_a_damaged_entry_again() {
     let error = restarted.prepare(digest, gone).await.err().unwrap();
     assert!(matches!(error, PrepareError::Read(_)), "{error}");
     let component = restarted.prepare(digest, &wasm).await.unwrap();
-    let sandbox = restarted.start(&component, Stage::default().plan("x", &["4"])).unwrap();
+    let sandbox = restarted
+        .start(&component, Stage::default().plan("x", &["4"]), Default::default())
+        .unwrap();
     assert_eq!(sandbox.wait().await, Outcome::Exited(4));
     assert_ne!(std::fs::read(&entry).unwrap(), bytes);
 }

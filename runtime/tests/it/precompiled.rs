@@ -63,7 +63,10 @@ async fn precompiled_code_runs_only_while_it_is_vouched_for() {
         let own = runtime(here.path());
         let component = own.prepare_elsewhere(digest, friend.clone()).await.unwrap();
         let plan = Stage::default().plan("x", &[&code.to_string()]);
-        assert_eq!(own.start(&component, plan).unwrap().wait().await, Outcome::Exited(code));
+        assert_eq!(
+            own.start(&component, plan, Default::default()).unwrap().wait().await,
+            Outcome::Exited(code)
+        );
         assert_eq!(friend.asked.load(Ordering::Relaxed), asked, "{word}");
     }
 }

@@ -170,7 +170,8 @@ async fn a_modules_code_is_loaded_from_the_cache() {
     let digest = prepare(&bench, &module).await.unwrap().digest();
     let restarted = runtime(bench.cache.path());
     let component = restarted.prepare(digest, "no-such-file".as_ref()).await.unwrap();
-    let sandbox = restarted.start(&component, Stage::default().plan("x", &[])).unwrap();
+    let sandbox =
+        restarted.start(&component, Stage::default().plan("x", &[]), Default::default()).unwrap();
     assert_eq!(sandbox.wait().await, Outcome::Exited(4));
 }
 

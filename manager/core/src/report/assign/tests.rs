@@ -74,7 +74,11 @@ fn behaviour_120_a_node_is_told_of_its_placed_tasks_and_what_they_read_and_no_mo
     );
     let (first, second) = (on(&cluster, "n1"), on(&cluster, "n2"));
     assert_eq!((tasks(&first).len(), contents(&first), names(&first).len()), (1, (1, 1), 1));
-    assert_eq!(second, BTreeMap::new(), "another node learns nothing");
+    assert_eq!(
+        Vec::from_iter(second.into_keys()),
+        [AssignmentKey::Node],
+        "another node learns nothing"
+    );
     cluster.run("run");
     let task = &tasks(&on(&cluster, "n1"))[0];
     assert!(task.name.starts_with("web.1."));
@@ -99,7 +103,7 @@ fn behaviour_121_contents_go_when_no_live_task_reads_them() {
     cluster.run("rm api\ndecide");
     assert_eq!(contents(&on(&cluster, "n1")), (0, 0), "a task that was told to stop reads nothing");
     cluster.run("rm web\nrun");
-    assert_eq!(on(&cluster, "n1"), BTreeMap::new());
+    assert_eq!(Vec::from_iter(on(&cluster, "n1").into_keys()), [AssignmentKey::Node]);
 }
 
 #[test]

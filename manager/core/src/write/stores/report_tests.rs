@@ -354,7 +354,7 @@ fn a_per_node_store_is_granted_then_recorded_and_follows_a_rejoin() {
     let [n1, n2] = ["n1", "n2"].map(|host| swarm.node(host));
     let service = swarm.view().service_named("shop_agent").unwrap().id;
     let table = |swarm: &Swarm| match assignments(&swarm.view(), n1).pop() {
-        Some(Item::Stores(table)) => table,
+        Some(AssignmentItem::Stores(table)) => table,
         other => panic!("{other:?}"),
     };
     let held = swarm.held(&format!("{NAME}@{n1}"));

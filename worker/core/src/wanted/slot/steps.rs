@@ -60,7 +60,8 @@ impl WantedSet {
             with_verdict(next, |_| own.status.verdict())
         };
         let may_overlap = assigned.desired == TaskState::Running
-            && self.grants.get(&id).is_some_and(|it| it.devices.is_empty());
+            && self.original_of(id).is_none()
+            && assigned.grant.devices.is_empty();
         let is_in_the_way = |other: Id<Task>| {
             let is_known = self.task(other).is_some() && self.original_of(other).is_none();
             !(may_overlap && is_known) && seen(other).is_some_and(has_sandbox)
