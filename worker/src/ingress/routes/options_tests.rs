@@ -143,11 +143,10 @@ async fn an_offline_node_remembers_which_hosts_need_https() {
         certificate.pem.0 = "a key".to_owned();
         certificate
     };
-    let all = AssignmentItem::certificates([
+    let mut set = AssignmentItem::certificates([
         certificate("a.test", CertificateSource::Acme(String::new())),
         certificate("b.test", CertificateSource::Local),
     ]);
-    let mut set = all;
     set.extend([routes(1, "a.test,b.test,unknown.test"), tasks(1, &[1])]);
     let (mut online, now) = (WantedSet::default(), Time::default());
     online.apply(Assignments { kind: AssignmentsKind::Complete, set, remove: Vec::new() });
