@@ -4,38 +4,39 @@ use std::error::Error;
 use std::fmt::Write;
 use std::path::PathBuf;
 
+use heck::ToSnakeCase;
 use protox::prost_reflect::{DescriptorPool, MessageDescriptor};
 
 /// Messages with a field that holds a secret: their `Debug` is written by hand in
 /// `src/redact.rs`, so that no debug print shows one.
 const NO_DERIVED_DEBUG: [&str; 27] = [
-    "skep.v1.SecretSpec",
-    "skep.v1.StoreReport",
-    "skep.v1.ComponentSpec",
-    "skep.v1.Content",
-    "skep.v1.Assignment",
-    "skep.v1.PullImageRequest",
-    "skep.v1.PushImageRequest",
-    "skep.v1.Authority",
-    "skep.v1.RootCa",
-    "skep.v1.IssueRequest",
-    "skep.v1.JoinTokens",
-    "skep.v1.NamedTokenText",
-    "skep.v1.UnlockKey",
-    "skep.v1.RotateRootCaRequest",
-    "skep.v1.JoinSwarmRequest",
-    "skep.v1.UnlockSwarmRequest",
-    "skep.v1.SnapshotChunk",
-    "skep.v1.CheckLoginRequest",
-    "skep.v1.PutFileRequest",
-    "skep.v1.BackupChunk",
-    "skep.v1.BackupRequest",
-    "skep.v1.RotateRequest",
-    "skep.v1.RestoreSwarmRequest",
-    "skep.v1.InvitationToken",
-    "skep.v1.CommandInput",
-    "skep.v1.CommandText",
-    "skep.v1.WebhookSecret",
+    "skep.v2.SecretSpec",
+    "skep.v2.StoreReport",
+    "skep.v2.ComponentSpec",
+    "skep.v2.Content",
+    "skep.v2.Assignment",
+    "skep.v2.PullImageRequest",
+    "skep.v2.PushImageRequest",
+    "skep.v2.Authority",
+    "skep.v2.RootCa",
+    "skep.v2.IssueRequest",
+    "skep.v2.JoinTokens",
+    "skep.v2.NamedTokenText",
+    "skep.v2.UnlockKey",
+    "skep.v2.RotateRootCaRequest",
+    "skep.v2.JoinSwarmRequest",
+    "skep.v2.UnlockSwarmRequest",
+    "skep.v2.SnapshotChunk",
+    "skep.v2.CheckLoginRequest",
+    "skep.v2.PutFileRequest",
+    "skep.v2.BackupChunk",
+    "skep.v2.BackupRequest",
+    "skep.v2.RotateRequest",
+    "skep.v2.RestoreSwarmRequest",
+    "skep.v2.InvitationToken",
+    "skep.v2.CommandInput",
+    "skep.v2.CommandText",
+    "skep.v2.WebhookSecret",
 ];
 
 #[expect(clippy::disallowed_methods, reason = "a build script writes generated code")]
@@ -53,11 +54,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     let pool = DescriptorPool::from_file_descriptor_set(descriptors.clone())?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("schema.rs"), schema(&pool)?)?;
+    std::fs::write(out.join("methods.rs"), methods(&pool)?)?;
     let builder = tonic_prost_build::configure().btree_map(".").skip_debug(NO_DERIVED_DEBUG);
     builder.compile_fds(descriptors)?;
-    let generated = out.join("skep.v1.rs");
-    let code = box_unary_calls(&std::fs::read_to_string(&generated)?);
-    std::fs::write(&generated, code)?;
+    for package in ["skep.v1.rs", "skep.v2.rs"] {
+        let generated = out.join(package);
+        std::fs::write(&generated, box_unary_calls(&std::fs::read_to_string(&generated)?))?;
+    }
     Ok(())
 }
 
@@ -83,6 +86,26 @@ fn box_unary_calls(code: &str) -> String {
     text
 }
 
+/// The macro with which `src/serve.rs` finds the types of a method.
+fn methods(pool: &DescriptorPool) -> Result<String, std::fmt::Error> {
+    let mut text = String::from("#[macro_export] macro_rules! typed_method {\n");
+    for service in pool.services() {
+        for method in service.methods() {
+            let (input, output) = (method.input(), method.output());
+            let (mut input, output) = (format!("$crate::pb::{}", input.name()), output.name());
+            if method.is_client_streaming() {
+                input = format!("::tonic::Streaming<{input}>");
+            }
+            let stream = method.is_server_streaming().then(|| format!("{}Stream", method.name()));
+            let (module, name) = (service.name().to_snake_case(), method.name().to_snake_case());
+            let types = format!("{input}, $crate::pb::{output}, {}", stream.unwrap_or_default());
+            writeln!(text, "({module}_server, {name}, $($handler:tt)+) => {{")?;
+            writeln!(text, "$crate::method!({name}, $($handler)+, {types}); }};")?;
+        }
+    }
+    Ok(text + "}\n")
+}
+
 /// The tables of `src/request_limits.rs`.
 fn schema(pool: &DescriptorPool) -> Result<String, std::fmt::Error> {
     let index = |message: &MessageDescriptor| pool.all_messages().position(|m| m == *message);
@@ -101,5 +124,7 @@ fn schema(pool: &DescriptorPool) -> Result<String, std::fmt::Error> {
             writeln!(text, "{:?},", (path, index(&method.input()).ok_or(std::fmt::Error)?))?;
         }
     }
-    Ok(text + "];\n")
+    let methods = pool.services().flat_map(|service| Vec::from_iter(service.methods()));
+    let paths = methods.map(|it| format!("/{}/{}", it.parent_service().full_name(), it.name()));
+    Ok(format!("{text}];\nconst PATHS: &[&str] = &{:?};\n", Vec::from_iter(paths)))
 }

@@ -104,7 +104,7 @@ async fn download(
     path: PathBuf,
     consume: fn(&mut dyn Read, &Path) -> io::Result<()>,
 ) -> CliResult<()> {
-    let stream = client.archives().export(location).await?.into_inner();
+    let stream = client.node().export(location).await?.into_inner();
     let mut reader =
         Download { stream, chunk: Cursor::default(), failure: None, tokio: Handle::current() };
     let work =
@@ -137,7 +137,7 @@ async fn upload(
     });
     let first = pb::ArchiveImportChunk { location: Some(location), ..Default::default() };
     let rest = stream::poll_fn(move |context| chunks.poll_recv(context));
-    let response = client.archives().import(stream::iter([first]).chain(rest)).await;
+    let response = client.node().import(stream::iter([first]).chain(rest)).await;
     response.map(drop).map_err(|status| failure.try_recv().unwrap_or_else(|_| status.into()))
 }
 

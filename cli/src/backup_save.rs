@@ -99,7 +99,7 @@ pub(crate) async fn wait(
 ) -> CliResult<Option<Saved>> {
     let (began, mut last_hope) = (Instant::now(), Instant::now());
     loop {
-        let progress = match client.backup_lineage().save_data(request.clone()).await {
+        let progress = match client.backups().save_data(request.clone()).await {
             Ok(response) => response.into_inner(),
             Err(error)
                 if matches!(error.code(), Code::PermissionDenied | Code::FailedPrecondition) =>

@@ -171,7 +171,7 @@ fn location(task: &str, path: &str) -> pb::ArchiveLocation {
 }
 
 async fn is_directory(client: &Client, task: &str, path: &str) -> CliResult<bool> {
-    Ok(client.archives().stat(location(task, path)).await?.into_inner().is_directory)
+    Ok(client.node().stat(location(task, path)).await?.into_inner().is_directory)
 }
 
 /// The name of a directory's copy inside an existing directory. `DIR/.` copies only the contents.
@@ -199,7 +199,7 @@ async fn find(client: &Client, name: &str) -> CliResult<(String, Option<CliError
         Err(status) => return Err(status.into()),
     };
     let task = row.task.unwrap_or_default();
-    let asked = client.node().info(pb::InfoRequest {}).await?.into_inner();
+    let asked = client.node_control().info(pb::InfoRequest {}).await?.into_inner();
     if task.node.is_some() && task.node != asked.node_id {
         let (node, here) = (row.node_name, asked.node_name);
         let message = format!(

@@ -33,7 +33,7 @@ pub(crate) async fn token(client: &Client, verb: SwarmToken) -> CliResult<()> {
         SwarmToken::Ls(args) => ls(client, &args).await,
         SwarmToken::Rm(names) => {
             out::for_each_name(&names.names, async |name| {
-                client.enrolment().remove_named_token(pb::ByName { name }).await
+                client.operations().remove_named_token(pb::ByName { name }).await
             })
             .await
         }
@@ -41,7 +41,7 @@ pub(crate) async fn token(client: &Client, verb: SwarmToken) -> CliResult<()> {
 }
 
 pub(crate) async fn pending(client: &Client, args: &ListArgs) -> CliResult<()> {
-    let joins = client.enrolment().list_joins(pb::ListJoinsRequest {}).await?.into_inner().joins;
+    let joins = client.operations().list_joins(pb::ListJoinsRequest {}).await?.into_inner().joins;
     let rows = joins.into_iter().map(|join| {
         row([
             ("ID", join.node_id.into()),
@@ -57,14 +57,14 @@ pub(crate) async fn pending(client: &Client, args: &ListArgs) -> CliResult<()> {
 
 pub(crate) async fn approve(client: &Client, names: &[String]) -> CliResult<()> {
     out::for_each_name(names, async |name| {
-        client.enrolment().approve_join(pb::ByName { name }).await
+        client.operations().approve_join(pb::ByName { name }).await
     })
     .await
 }
 
 pub(crate) async fn reject(client: &Client, names: &[String]) -> CliResult<()> {
     out::for_each_name(names, async |name| {
-        client.enrolment().reject_join(pb::ByName { name }).await
+        client.operations().reject_join(pb::ByName { name }).await
     })
     .await
 }
@@ -78,7 +78,7 @@ async fn create(client: &Client, args: TokenCreate) -> CliResult<()> {
         uses_max: args.uses,
         needs_approval: args.approval,
     };
-    let token = client.enrolment().create_named_token(request).await?.into_inner();
+    let token = client.operations().create_named_token(request).await?.into_inner();
     for warning in labels.iter().filter_map(|(key, value)| flags::label_warning(key, value)) {
         out::note(&warning);
     }
@@ -91,7 +91,7 @@ async fn create(client: &Client, args: TokenCreate) -> CliResult<()> {
 }
 
 async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
-    let listed = client.enrolment().list_named_tokens(pb::ListNamedTokensRequest {}).await?;
+    let listed = client.operations().list_named_tokens(pb::ListNamedTokensRequest {}).await?;
     let rows = listed.into_inner().tokens.into_iter().map(|token| {
         let limit = token.uses_max.map(|max| format!("/{max}")).unwrap_or_default();
         let end = token.expires_at_ns.map(|at| Time::from_secs(at / 1_000_000_000).to_string());

@@ -59,7 +59,7 @@ pub(crate) async fn run(client: &Client, verb: args::Image) -> CliResult<()> {
         }
         args::Image::Share { images } if images.is_empty() => {
             let request = pb::ListSharedImagesRequest {};
-            let shared = client.shared_images().list_shared_images(request).await?.into_inner();
+            let shared = client.hosting().list_shared_images(request).await?.into_inner();
             shared.names.iter().try_for_each(|name| out::line(name))
         }
         args::Image::Share { images } => share(client, &images, true).await,
@@ -78,7 +78,7 @@ pub(crate) async fn run(client: &Client, verb: args::Image) -> CliResult<()> {
 
 async fn share(client: &Client, names: &[String], shared: bool) -> CliResult<()> {
     out::for_each_name(names, async |name| {
-        client.shared_images().share_image(pb::ShareImageRequest { name, shared }).await
+        client.hosting().share_image(pb::ShareImageRequest { name, shared }).await
     })
     .await
 }

@@ -39,15 +39,13 @@ pub(crate) async fn run(client: &Client, verb: Invite) -> CliResult<()> {
         Invite::Update(args) => update(client, args).await,
         Invite::Renew(args) => renew(client, args).await,
         Invite::Close(names) => {
-            let close =
-                async |name| client.invitations().close_invitation(pb::ByName { name }).await;
+            let close = async |name| client.hosting().close_invitation(pb::ByName { name }).await;
             out::for_each_name(&names.names, close).await
         }
         Invite::Usage { name } => usage(client, name).await,
         Invite::Rm(args) => {
             announce_removal(client, &args).await?;
-            let remove =
-                async |name| client.invitations().remove_invitation(pb::ByName { name }).await;
+            let remove = async |name| client.hosting().remove_invitation(pb::ByName { name }).await;
             out::for_each_name(&args.names, remove).await
         }
     }
@@ -65,7 +63,7 @@ async fn update(client: &Client, args: InviteUpdate) -> CliResult<()> {
     (request.expires, request.extend) = (given("--expires", expires)?, given("--extend", extend)?);
     (request.upstreams, request.remove_upstreams) = (upstreams, upstream_rm);
     let extends = !request.extend.is_empty();
-    let updated = client.invitations().update_invitation(request).await?.into_inner();
+    let updated = client.hosting().update_invitation(request).await?.into_inner();
     warn(&updated.warnings);
     if extends {
         out::note(&format!("Gave {} more time.", count_visitors(updated.extended as usize)));
@@ -82,7 +80,7 @@ async fn renew(client: &Client, args: InviteRenew) -> CliResult<()> {
     let update = request.update.insert(pb::UpdateInvitationRequest::default());
     (update.name, update.uses) = (args.name, args.uses);
     update.expires = given("--expires", args.expires)?;
-    let renewed = client.invitations().renew_invitation(request).await;
+    let renewed = client.hosting().renew_invitation(request).await;
     let renewed = renewed?.into_inner();
     warn(&renewed.warnings);
     let link = link(client, &renewed.web_ui_url, &token).await;
@@ -123,10 +121,10 @@ async fn announce_removal(client: &Client, args: &InviteRm) -> CliResult<()> {
 
 /// The lines of the warning; none if the invitation has no visitors.
 async fn losses(client: &Client, name: &str) -> Result<Vec<String>, tonic::Status> {
-    let loan = client.loans().get_loan(pb::ByName { name: name.to_owned() }).await?.into_inner();
+    let loan = client.hosting().get_loan(pb::ByName { name: name.to_owned() }).await?.into_inner();
     let mut request = pb::ListVisitorsRequest::default();
     name.clone_into(&mut request.invitation);
-    let count = client.projects().list_visitors(request).await?.into_inner().visitors.len();
+    let count = client.hosting().list_visitors(request).await?.into_inner().visitors.len();
     if count == 0 {
         return Ok(Vec::new());
     }
@@ -178,7 +176,7 @@ async fn create(client: &Client, args: InviteCreate) -> CliResult<()> {
         return Err(CliError::new(format!("invitation {name} already exists"))
             .hint(format!("choose another name, or get a new link: skep invite renew {name}")));
     }
-    let info = client.node().info(pb::InfoRequest {}).await?.into_inner();
+    let info = client.node_control().info(pb::InfoRequest {}).await?.into_inner();
     let api_host = match (args.api_host, client.address(), tenant::tls_address(&info)) {
         (Some(host), ..) => host,
         (None, own @ Address::Tcp(_), Some(_)) => own.to_string(),
@@ -232,15 +230,15 @@ async fn send(
     upstreams: Vec<String>,
 ) -> Result<tonic::Response<pb::CreateInvitationResponse>, tonic::Status> {
     if upstreams.is_empty() {
-        return client.invitations().create_invitation(request).await;
+        return client.hosting().create_invitation(request).await;
     }
     let mut lending = pb::CreateLendingInvitationRequest::default();
     (lending.invitation, lending.upstreams) = (Some(request), upstreams);
-    client.loans().create_lending_invitation(lending).await
+    client.hosting().create_lending_invitation(lending).await
 }
 
 async fn usage(client: &Client, name: String) -> CliResult<()> {
-    let loan = client.loans().get_loan(pb::ByName { name }).await?.into_inner();
+    let loan = client.hosting().get_loan(pb::ByName { name }).await?.into_inner();
     let mut rows = Vec::new();
     for it in &loan.upstreams {
         let allowed = if it.allow.is_empty() { "no path".into() } else { it.allow.join(", ") };
@@ -319,7 +317,7 @@ fn expiry(invitation: &pb::Invitation) -> String {
 }
 
 async fn list(client: &Client) -> CliResult<Vec<pb::Invitation>> {
-    let listed = client.invitations().list_invitations(pb::ListInvitationsRequest {}).await?;
+    let listed = client.hosting().list_invitations(pb::ListInvitationsRequest {}).await?;
     Ok(listed.into_inner().invitations)
 }
 

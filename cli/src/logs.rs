@@ -58,7 +58,7 @@ pub(crate) async fn of_daemon(
 ) -> CliResult<()> {
     let (follows, node) = (lines.follow, queries::node(client, name).await?);
     let request = pb::RetainedLogsRequest { lines: Some(lines), nodes: vec![node.id.to_string()] };
-    let mut stream = client.retained_logs().read_daemon_log(request).await?.into_inner();
+    let mut stream = client.tasks().read_daemon_log(request).await?.into_inner();
     while let Some(message) = stream.message().await? {
         if let Some(warning) = message.warnings.into_iter().next() {
             return Err(CliError::new(warning));
@@ -90,7 +90,7 @@ async fn stream(
         nodes.push(queries::node(client, name).await?.id.to_string());
     }
     let retained = pb::RetainedLogsRequest { lines: Some(request.clone()), nodes };
-    let mut stream = client.retained_logs().read_service_logs(retained).await?.into_inner();
+    let mut stream = client.tasks().read_service_logs(retained).await?.into_inner();
     while let Some(message) = stream.message().await? {
         for warning in &message.warnings {
             out::note(warning);

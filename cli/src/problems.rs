@@ -44,14 +44,14 @@ pub(crate) async fn run(client: &Client, args: Problems) -> CliResult<()> {
             let acknowledge = async |name| {
                 let mut request = pb::AcknowledgeProblemRequest::default();
                 (request.name, request.duration_ns) = (name, duration_ns);
-                client.problems().acknowledge_problem(request).await
+                client.operations().acknowledge_problem(request).await
             };
             out::for_each_name(names, acknowledge).await
         }
         Some(ProblemsVerb::Unack { names }) => {
             let end = async |name| {
                 let request = pb::ByName { name };
-                client.problems().unacknowledge_problem(request).await
+                client.operations().unacknowledge_problem(request).await
             };
             out::for_each_name(names, end).await
         }
@@ -61,14 +61,15 @@ pub(crate) async fn run(client: &Client, args: Problems) -> CliResult<()> {
 /// The IDs of the services with a task that fails most of its requests.
 pub(crate) async fn failing_services(client: &Client) -> CliResult<Vec<String>> {
     let listed =
-        client.problems().list_failing_services(pb::ListProblemsRequest::default()).await?;
+        client.operations().list_failing_services(pb::ListProblemsRequest::default()).await?;
     Ok(listed.into_inner().ids)
 }
 
 async fn list(client: &Client, args: &Problems) -> CliResult<()> {
     let request = pb::ListProblemsRequest::default();
-    let open = client.problems().list_problems(request).await?.into_inner();
-    let known = client.problems().list_acknowledged_problems(request).await?.into_inner().problems;
+    let open = client.operations().list_problems(request).await?.into_inner();
+    let known =
+        client.operations().list_acknowledged_problems(request).await?.into_inner().problems;
     if !args.all && !known.is_empty() {
         out::note(&format!("{} acknowledged; see `skep problems --all`", known.len()));
     }
@@ -104,15 +105,15 @@ pub(crate) async fn webhook(client: &Client, verb: Webhook) -> CliResult<()> {
         Webhook::Create(args) => create(client, args).await,
         Webhook::Ls(args) => list_webhooks(client, &args).await,
         Webhook::Test(args) => {
-            let test = async |name| client.problems().test_webhook(pb::ByName { name }).await;
+            let test = async |name| client.operations().test_webhook(pb::ByName { name }).await;
             out::for_each_name(&args.names, test).await
         }
         Webhook::Resume(args) => {
-            let resume = async |name| client.problems().resume_webhook(pb::ByName { name }).await;
+            let resume = async |name| client.operations().resume_webhook(pb::ByName { name }).await;
             out::for_each_name(&args.names, resume).await
         }
         Webhook::Rm(args) => {
-            let remove = async |name| client.problems().remove_webhook(pb::ByName { name }).await;
+            let remove = async |name| client.operations().remove_webhook(pb::ByName { name }).await;
             out::for_each_name(&args.names, remove).await
         }
     }
@@ -127,7 +128,7 @@ async fn create(client: &Client, args: WebhookCreate) -> CliResult<()> {
     };
     request.url.get_or_insert_default().text = read_address(&args.file)?;
     (request.name, request.kind) = (args.name.clone(), args.kind);
-    let created = client.problems().create_webhook(request).await?;
+    let created = client.operations().create_webhook(request).await?;
     match created.into_inner().signing_key {
         Some(key) => {
             out::note("The receiver verifies messages with this key, which is not shown again:");
@@ -140,7 +141,7 @@ async fn create(client: &Client, args: WebhookCreate) -> CliResult<()> {
 }
 
 async fn list_webhooks(client: &Client, args: &FormatOnly) -> CliResult<()> {
-    let listed = client.problems().list_webhooks(pb::ListWebhooksRequest::default()).await;
+    let listed = client.operations().list_webhooks(pb::ListWebhooksRequest::default()).await;
     let rows = listed?.into_inner().webhooks.into_iter().map(|it| {
         let state = match (it.is_paused, it.error.is_empty()) {
             (true, _) => "paused",

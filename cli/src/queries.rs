@@ -7,7 +7,7 @@ use crate::client::Client;
 use crate::error::CliResult;
 
 pub(crate) async fn own_node_id(client: &Client) -> CliResult<String> {
-    let info = client.node().info(pb::InfoRequest {}).await?.into_inner();
+    let info = client.node_control().info(pb::InfoRequest {}).await?.into_inner();
     Ok(info.node_id.unwrap_or_default())
 }
 
@@ -45,7 +45,7 @@ pub(crate) async fn tasks_of(client: &Client, service: &str) -> CliResult<Vec<Ta
 }
 
 pub(crate) async fn routes(client: &Client) -> CliResult<Vec<pb::RouteStatus>> {
-    let mut batches = client.routes().list_routes(pb::ListRoutesRequest {}).await?.into_inner();
+    let mut batches = client.stacks().list_routes(pb::ListRoutesRequest {}).await?.into_inner();
     let mut routes = Vec::new();
     while let Some(batch) = batches.message().await? {
         routes.extend(batch.routes);

@@ -37,11 +37,11 @@ pub(crate) async fn run(client: &Client, verb: args::Route) -> CliResult<()> {
     match verb {
         args::Route::Ls(args) => ls(client, &args).await,
         args::Route::Ca => {
-            let root = client.certificates().get_local_ca(pb::GetLocalCaRequest {}).await?;
+            let root = client.stacks().get_local_ca(pb::GetLocalCaRequest {}).await?;
             root.get_ref().pem.lines().try_for_each(out::line)
         }
         args::Route::Renew { host } => {
-            client.certificates().renew_certificate(pb::RenewCertificateRequest { host }).await?;
+            client.stacks().renew_certificate(pb::RenewCertificateRequest { host }).await?;
             out::line("Renewal requested. `skep route ls` shows the result.")
         }
         args::Route::Maintenance(verb) => maintenance::run(client, verb).await,
@@ -69,7 +69,7 @@ async fn in_force(client: &Client) -> CliResult<BTreeMap<String, (RouteSpec, Str
         routes.into_iter().for_each(|spec| add(&id, spec, ""));
     }
     let mut rows =
-        client.route_retention().list_retained_routes(pb::ListRoutesRequest {}).await?.into_inner();
+        client.stacks().list_retained_routes(pb::ListRoutesRequest {}).await?.into_inner();
     while let Some(row) = rows.message().await? {
         let spec = serde_json::from_str(&row.spec_json).map_err(|error| {
             CliError::new(format!("the manager sent an invalid route: {error}"))

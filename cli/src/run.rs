@@ -148,7 +148,7 @@ async fn relay(client: &Client, job: &str, input: Input) -> CliResult<()> {
     let (mut start, mut attach) = (pb::TaskStreamStart::default(), pb::TaskAttachment::default());
     (attach.has_input, attach.is_from_start) = (input != Input::Nothing, true);
     (start.target, start.attach) = (job.to_owned(), Some(attach));
-    let opened = TaskStream::open(client.task_streams(), start).await;
+    let opened = TaskStream::open(client.tasks(), start).await;
     let stream = opened.map_err(|status| CliError::from(status).code(CODE_NOT_RUN))?;
     let relayed = exec::relay(stream, input).await;
     // As SIGPIPE would.

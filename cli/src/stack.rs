@@ -161,7 +161,7 @@ async fn ls(client: &Client, format: &FormatOnly) -> CliResult<()> {
     let mut stacks: Vec<_> = stacks.into_iter().collect();
     stacks.sort_by_cached_key(|(name, _)| tasks::natural(name));
     let request = pb::ListStackExpiriesRequest {};
-    let expiries = client.stack_expiries().list_stack_expiries(request).await?.into_inner();
+    let expiries = client.stacks().list_stack_expiries(request).await?.into_inner();
     expiries.warnings.iter().for_each(|warning| out::note(&format!("WARNING: {warning}")));
     let dates = expiries.expires_at_ns;
     // The list is the same as Docker's unless a stack expires.

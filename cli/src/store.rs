@@ -72,17 +72,15 @@ pub(crate) async fn run(
         args::Store::Create { node, name } => {
             let name = data::full_name(name)?;
             let request = pb::PlaceStoreRequest { name, node: node.unwrap_or_default() };
-            print_name(client.store_catalog().create_empty_store(request).await)
+            print_name(client.stores().create_empty_store(request).await)
         }
         args::Store::Move { name, node } => {
             Box::pin(last_writes(client, std::slice::from_ref(&name))).await;
-            print_name(
-                client.store_catalog().move_store(pb::PlaceStoreRequest { name, node }).await,
-            )
+            print_name(client.stores().move_store(pb::PlaceStoreRequest { name, node }).await)
         }
         args::Store::Adopt { from, force, name } => {
             let request = pb::AdoptStoreRequest { name, copy: from.unwrap_or_default(), force };
-            print_name(client.store_catalog().adopt_store(request).await)
+            print_name(client.stores().adopt_store(request).await)
         }
         args::Store::Recover { from, force } => replication::recover(client, from, force).await,
         args::Store::Rm { force, names } => {
@@ -139,12 +137,7 @@ async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
 }
 
 pub(crate) async fn list(client: &Client) -> CliResult<Vec<pb::StoreDetails>> {
-    Ok(client
-        .store_catalog()
-        .list_store_details(pb::ListStoresRequest {})
-        .await?
-        .into_inner()
-        .stores)
+    Ok(client.stores().list_store_details(pb::ListStoresRequest {}).await?.into_inner().stores)
 }
 
 async fn show(client: &Client, args: &Inspect) -> CliResult<()> {

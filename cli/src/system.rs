@@ -49,7 +49,7 @@ pub(crate) async fn run(client: &Client, verb: System) -> CliResult<()> {
 
 /// The stores on the connected node.
 async fn local_stores(client: &Client) -> CliResult<Vec<pb::StoreFiles>> {
-    Ok(client.local_stores().list_local_stores(pb::ListHeldStores {}).await?.into_inner().stores)
+    Ok(client.node().list_local_stores(pb::ListHeldStores {}).await?.into_inner().stores)
 }
 
 /// One line of `system df`.

@@ -42,7 +42,7 @@ pub(super) async fn run(client: &Client, verb: Tenant) -> CliResult<()> {
         Tenant::Defaults { settings } => {
             let request = pb::TenantSettings { values: resolve(settings, here)? };
             let values =
-                client.tenants().update_tenant_defaults(request).await?.into_inner().values;
+                client.hosting().update_tenant_defaults(request).await?.into_inner().values;
             values.iter().try_for_each(|(name, value)| out::line(&format!("{name}: {value}")))
         }
         Tenant::Template(verb) => template::run(client, verb).await,
@@ -55,7 +55,7 @@ pub(super) async fn run(client: &Client, verb: Tenant) -> CliResult<()> {
             if !force {
                 confirm_removal(client, names.names.clone()).await?;
             }
-            let remove = async |name| client.tenants().remove_tenant(pb::ByName { name }).await;
+            let remove = async |name| client.hosting().remove_tenant(pb::ByName { name }).await;
             out::for_each_name(&names.names, remove).await
         }
     }
@@ -162,7 +162,7 @@ async fn confirm_removal(client: &Client, names: Vec<String>) -> CliResult<()> {
 }
 
 async fn put(client: &Client, request: pb::PutTenantsRequest) -> CliResult<pb::PutTenantsResponse> {
-    let response = client.tenants().put_tenants(request).await?.into_inner();
+    let response = client.hosting().put_tenants(request).await?.into_inner();
     response.warnings.iter().for_each(|warning| out::note(&format!("WARNING: {warning}")));
     Ok(response)
 }

@@ -12,7 +12,7 @@ use crate::out;
 /// Opens the web UI at the swarm's host name, or else at the manager's own address.
 pub(crate) async fn open(client: &Client) -> CliResult<()> {
     // A manager without a leader still serves its own UI.
-    match client.web_ui().create_sign_in_code(pb::OpenPageRequest {}).await {
+    match client.operations().create_sign_in_code(pb::OpenPageRequest {}).await {
         Ok(opened) if !opened.get_ref().url.is_empty() => show(opened.into_inner()),
         _ => open_local(client).await,
     }

@@ -27,7 +27,7 @@ pub(crate) async fn run(client: &Client, verb: args::Volume) -> CliResult<()> {
         args::Volume::Abandon { node, name } => {
             let mut request = pb::AbandonVolumeRequest::default();
             (request.volume, request.node) = (name, node);
-            out::line(&client.volume_moves().abandon_volume(request).await?.into_inner().outcome)
+            out::line(&client.backups().abandon_volume(request).await?.into_inner().outcome)
         }
         args::Volume::Ls { all, list } => ls(client, &list, all).await,
         args::Volume::Inspect(args) => {

@@ -56,90 +56,37 @@ use Role::{Admin, Config, Operator, Viewer};
 
 /// The first rule whose path matches decides. A path without a rule is denied.
 const RULES: &[Rule] = &[
+    rule("/skep.v2.Control/", &[User, Manager]),
+    rule("/skep.v2.Logs/", &[User, Manager]),
+    rule("/skep.v2.Stacks/", &[User]),
+    rule("/skep.v2.Stores/", &[User]),
+    rule("/skep.v2.Backups/", &[User]),
+    rule("/skep.v2.Operations/", &[User]),
+    rule("/skep.v2.Tasks/", &[User]),
+    // The request carries the invitation's token.
+    rule("/skep.v2.Hosting/PreviewInvitation", &[User, Anonymous]),
+    rule("/skep.v2.Hosting/AcceptInvitation", &[User, Anonymous]),
+    rule("/skep.v2.Hosting/", &[User]),
+    // Each node serves these itself, on its own sockets.
+    rule("/skep.v1.NodeControl/", &[User]),
+    rule("/skep.v2.LocalNode/", &[User]),
+    rule("/skep.v2.LocalTasks/", &[User]),
+    rule("/skep.v2.Rebuild/", &[User]),
+    rule("/skep.v2.Dispatcher/", &[Manager, Worker]),
+    rule("/skep.v2.Broker/", &[Manager, Worker]),
+    rule("/skep.v2.Relay/", &[Manager, Worker]),
+    // Browsers' requests, which the web UI authenticates itself.
+    rule("/skep.v2.WebUiPages/", &[Manager, Worker]),
+    rule("/skep.v2.Peers/", &[Manager]),
+    rule("/skep.v2.Raft/", &[Manager]),
+    rule("/skep.v2.RaftMembership/", &[Manager]),
+    rule("/skep.v1.Transfers/GetLoaded", &[Manager]),
+    rule("/skep.v1.Transfers/", &[Manager, Worker]),
     // The root certificate is public, and `Issue` itself checks the join token or node certificate.
     rule("/skep.v1.Ca/GetRoot", &[User, Manager, Worker, Anonymous]),
     rule("/skep.v1.Ca/Issue", &[Manager, Worker, Anonymous]),
-    rule("/skep.v1.Control/", &[User, Manager]),
-    rule("/skep.v1.Stacks/", &[User, Manager]),
-    rule("/skep.v1.Logs/", &[User, Manager]),
-    // Each node serves these itself, on its own sockets.
-    rule("/skep.v1.NodeControl/", &[User]),
-    rule("/skep.v1.Archives/", &[User]),
-    rule("/skep.v1.ArchivePaths/", &[User]),
-    rule("/skep.v1.LocalStores/", &[User]),
-    rule("/skep.v1.LocalTasks/", &[User]),
-    rule("/skep.v1.Rebuild/", &[User]),
-    rule("/skep.v1.Dispatcher/", &[Manager, Worker]),
-    rule("/skep.v1.NodeReports/", &[Manager, Worker]),
-    rule("/skep.v1.RequestReports/", &[Manager, Worker]),
-    rule("/skep.v1.VolumeMoves/", &[User]),
-    rule("/skep.v1.VolumeRemovals/", &[Manager, Worker]),
-    rule("/skep.v1.LogBroker/", &[Manager, Worker]),
-    rule("/skep.v1.RetainedLogs/HoldLogs", &[Manager, Worker]),
-    rule("/skep.v1.RetainedLogs/", &[User]),
-    rule("/skep.v1.Profiles/", &[User]),
-    rule("/skep.v1.Commands/AttachCommand", &[Manager, Worker]),
-    rule("/skep.v1.Commands/", &[User]),
-    rule("/skep.v1.TaskStreams/", &[User]),
-    rule("/skep.v1.Rollouts/", &[User]),
-    rule("/skep.v1.Schedules/ReportRuns", &[Manager, Worker]),
-    rule("/skep.v1.Targets/ReportCronOutcomes", &[Manager, Worker]),
-    rule("/skep.v1.Targets/ReportReadiness", &[Manager, Worker]),
-    rule("/skep.v1.Targets/ReportResuming", &[Manager, Worker]),
-    rule("/skep.v1.Targets/", &[User]),
-    rule("/skep.v1.Sources/", &[User]),
-    rule("/skep.v1.Projects/ReportWrittenFiles", &[Manager, Worker]),
-    rule("/skep.v1.Projects/", &[User]),
-    rule("/skep.v1.Routes/", &[User]),
-    rule("/skep.v1.RouteRetention/", &[User]),
-    rule("/skep.v1.Certificates/", &[User]),
-    rule("/skep.v1.Stores/", &[User]),
-    rule("/skep.v1.StoreCatalog/", &[User]),
-    rule("/skep.v1.StoreData/", &[User]),
-    rule("/skep.v1.StoreReports/", &[Manager, Worker]),
-    rule("/skep.v1.StoreReplication/", &[User]),
-    rule("/skep.v1.StoreGroupReports/", &[Manager, Worker]),
-    rule("/skep.v1.Tenants/", &[User]),
-    rule("/skep.v1.TenantTemplates/", &[User]),
-    rule("/skep.v1.SharedImages/", &[User]),
-    rule("/skep.v1.Problems/ReportFaults", &[Manager, Worker]),
-    rule("/skep.v1.Problems/", &[User]),
-    rule("/skep.v1.Revisions/", &[User]),
-    rule("/skep.v1.StackExpiries/", &[User]),
-    // The request carries the invitation's token.
-    rule("/skep.v1.Invitations/PreviewInvitation", &[User, Anonymous]),
-    rule("/skep.v1.Invitations/AcceptInvitation", &[User, Anonymous]),
-    rule("/skep.v1.Invitations/", &[User]),
-    rule("/skep.v1.Loans/SpendRequest", &[Manager, Worker]),
-    rule("/skep.v1.Loans/", &[User]),
-    rule("/skep.v1.StoreBroker/", &[Manager, Worker]),
-    rule("/skep.v1.Backups/", &[User]),
-    rule("/skep.v1.BackupBroker/", &[Manager, Worker]),
-    rule("/skep.v1.BackupCoverage/FollowBackup", &[User]),
-    rule("/skep.v1.BackupCoverage/ReportCoverage", &[Manager, Worker]),
-    rule("/skep.v1.BackupCoverage/CompareVolume", &[Manager, Worker]),
-    rule("/skep.v1.BackupCoverage/TuneBackups", &[User]),
-    rule("/skep.v1.BackupLineage/DeclareOrigin", &[Manager, Worker]),
-    rule("/skep.v1.BackupLineage/ReportFlaws", &[Manager, Worker]),
-    rule("/skep.v1.BackupLineage/", &[User]),
-    rule("/skep.v1.Restores/", &[User]),
-    rule("/skep.v1.BackupPeers/", &[Manager]),
-    rule("/skep.v1.Blobs/Get", &[Manager, Worker]),
-    rule("/skep.v1.Blobs/Hold", &[Manager]),
-    rule("/skep.v1.Transfers/GetLoaded", &[Manager]),
-    rule("/skep.v1.Transfers/", &[Manager, Worker]),
-    rule("/skep.v1.Relay/", &[Manager, Worker]),
-    rule("/skep.v1.Enrolment/", &[User]),
-    rule("/skep.v1.Readmission/ReadmitNode", &[User]),
     // The request proves the expired certificate's key, and needs an admin's approval.
     rule("/skep.v1.Readmission/Reissue", &[Anonymous]),
-    rule("/skep.v1.WebUi/", &[User]),
-    // Browsers' requests, which the web UI authenticates itself.
-    rule("/skep.v1.WebUiPages/", &[Manager, Worker]),
-    rule("/skep.v1.Calendar/", &[User]),
-    rule("/skep.v1.ManagerClock/", &[Manager]),
-    rule("/skep.v1.Raft/", &[Manager]),
-    rule("/skep.v1.RaftMembership/", &[Manager]),
 ];
 
 /// The credential scopes that may call a method.
@@ -157,97 +104,107 @@ enum Scope {
 /// method, including a new one, is for admins only.
 #[rustfmt::skip]
 const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
+    (Viewer, Scope::Swarm, "/skep.v2.Backups/", &[
+        "ListVolumeMoves", "ListEarlierCopies", "GetBackupStatus", "GetLineage",
+    ]),
     (Viewer, Scope::Stack, "/skep.v1.Ca/", &["GetRoot"]),
-    (Viewer, Scope::Stack, "/skep.v1.Control/", &[
+    (Viewer, Scope::Stack, "/skep.v2.Control/", &[
         "GetCluster", "GetRootCa", "GetService", "ListServices", "Explain", "GetTask", "ListTasks",
         "GetNode", "ListNodes", "GetSecret", "ListSecrets", "GetConfig", "ListConfigs", "GetNetwork",
         "ListNetworks", "Watch", "Events",
     ]),
-    (Config, Scope::Stack, "/skep.v1.Control/", &[
+    (Config, Scope::Stack, "/skep.v2.Control/", &[
         "CreateSecret", "UpdateSecret", "RemoveSecret", "CreateConfig", "UpdateConfig", "RemoveConfig",
         // These change nothing else in the services that use the object.
         "RotateSecret", "RotateConfig",
     ]),
-    (Operator, Scope::Stack, "/skep.v1.Control/", &[
+    (Operator, Scope::Stack, "/skep.v2.Control/", &[
         "CreateService", "UpdateService", "RemoveService", "KillTask", "CreateNetwork", "RemoveNetwork",
         "DeployStack", "RemoveStack",
     ]),
-    // An operator could create the same job.
-    (Operator, Scope::Stack, "/skep.v1.Commands/", &["RunCommand"]),
-    (Operator, Scope::Stack, "/skep.v1.TaskStreams/", &["OpenTaskStream"]),
-    (Operator, Scope::Tenant, "/skep.v1.Control/", &["PutImage", "RemoveImage"]),
-    (Viewer, Scope::Stack, "/skep.v1.Tenants/", &["ListTenants", "GetTenantUsage"]),
-    (Viewer, Scope::Stack, "/skep.v1.Invitations/", &["PreviewInvitation", "AcceptInvitation"]),
-    (Operator, Scope::Swarm, "/skep.v1.Loans/", &["GetLoan"]),
-    (Viewer, Scope::Stack, "/skep.v1.SharedImages/", &["ListSharedImages"]),
-    (Viewer, Scope::Stack, "/skep.v1.StackExpiries/", &["ListStackExpiries"]),
-    (Operator, Scope::Stack, "/skep.v1.StackExpiries/", &["DeployExpiringStack"]),
-    (Viewer, Scope::Stack, "/skep.v1.Problems/", &["ListProblems", "ListAcknowledgedProblems", "ListFailingServices"]),
-    // An acknowledgement also hides a problem from administrators.
-    (Operator, Scope::Swarm, "/skep.v1.Problems/", &["AcknowledgeProblem", "UnacknowledgeProblem"]),
-    (Viewer, Scope::Stack, "/skep.v1.Revisions/", &["ListRevisions"]),
-    (Operator, Scope::Stack, "/skep.v1.Revisions/", &["RestoreRevision", "ConfirmRollback", "RecordBuild"]),
-    (Viewer, Scope::Stack, "/skep.v1.Stacks/", &["ListPrunedServices"]),
-    (Operator, Scope::Stack, "/skep.v1.Stacks/", &["RollbackStack"]),
-    (Viewer, Scope::Stack, "/skep.v1.Certificates/", &["GetLocalCa"]),
-    // Renewals count against the rate limits of the whole swarm.
-    (Operator, Scope::Swarm, "/skep.v1.Certificates/", &["RenewCertificate"]),
-    (Viewer, Scope::Stack, "/skep.v1.Logs/", &["Read"]),
-    (Viewer, Scope::Stack, "/skep.v1.RetainedLogs/", &["ReadServiceLogs"]),
-    (Operator, Scope::Stack, "/skep.v1.Profiles/", &["ReadProfile"]),
-    (Viewer, Scope::Stack, "/skep.v1.Rollouts/", &["GetRollout"]),
-    (Operator, Scope::Stack, "/skep.v1.Rollouts/", &["PromoteRollout", "AbortRollout"]),
-    (Viewer, Scope::Swarm, "/skep.v1.VolumeMoves/", &["ListVolumeMoves", "ListEarlierCopies"]),
-    (Viewer, Scope::Swarm, "/skep.v1.Targets/", &["ListTargets"]),
-    (Operator, Scope::Swarm, "/skep.v1.Targets/", &["PinNode", "PinNodeTo", "UnpinNode", "UpdateNow"]),
-    // Other stack credentials can run the images of the daemon's logins, and so could read them.
-    (Operator, Scope::Tenant, "/skep.v1.Sources/", &["GetSources", "SaveSources"]),
-    (Operator, Scope::Tenant, "/skep.v1.Projects/", &[
+    (Operator, Scope::Tenant, "/skep.v2.Control/", &["PutImage", "RemoveImage"]),
+    (Viewer, Scope::Stack, "/skep.v2.Hosting/", &[
+        "ListTenants", "GetTenantUsage", "PreviewInvitation", "AcceptInvitation", "ListSharedImages",
+    ]),
+    (Operator, Scope::Swarm, "/skep.v2.Hosting/", &["GetLoan"]),
+    (Operator, Scope::Tenant, "/skep.v2.Hosting/", &[
         "ListVisitors", "GetProject", "ListVersions", "RestoreVersion", "SaveProject", "ShareProject",
         "GetSharedProject", "ListLentUpstreams", "ListWrittenFiles",
+        // Other stack credentials can run the images of the daemon's logins, and so could read them.
+        "GetSources", "SaveSources",
     ]),
-    (Viewer, Scope::Stack, "/skep.v1.Routes/", &["ListRoutes"]),
-    (Viewer, Scope::Stack, "/skep.v1.RouteRetention/", &["ListRetainedRoutes"]),
-    (Viewer, Scope::Stack, "/skep.v1.Stores/", &["ListStores", "InspectStore"]),
-    // An operator could deploy a service that reads and writes the same data.
-    (Operator, Scope::Stack, "/skep.v1.Stores/", &["ExportStore", "ImportStore", "RemoveStore"]),
-    (Operator, Scope::Stack, "/skep.v1.StoreData/", &["RunSql", "GetKey", "SetKey", "ListKeys"]),
-    (Viewer, Scope::Stack, "/skep.v1.StoreCatalog/", &["ListStoreDetails"]),
-    (Operator, Scope::Stack, "/skep.v1.StoreCatalog/", &["ExportStorePages", "CreateEmptyStore", "MoveStore"]),
-    (Viewer, Scope::Stack, "/skep.v1.StoreReplication/", &["GetStoreGroup"]),
-    (Viewer, Scope::Swarm, "/skep.v1.LocalStores/", &["ListLocalStores"]),
-    (Viewer, Scope::Swarm, "/skep.v1.Backups/", &["GetBackupStatus"]),
-    (Viewer, Scope::Swarm, "/skep.v1.BackupLineage/", &["GetLineage"]),
-    // A web UI session has the rights of the user who opened it.
-    (Viewer, Scope::Stack, "/skep.v1.NodeControl/", &["Info", "OpenPage", "ListDependents"]),
-    (Viewer, Scope::Stack, "/skep.v1.WebUi/", &["CreateSignInCode", "GetCaller"]),
-    // Docker's client resolves a tag before it deploys.
-    (Operator, Scope::Stack, "/skep.v1.NodeControl/", &["ResolveImage", "CheckLogin"]),
-    (Viewer, Scope::Swarm, "/skep.v1.NodeControl/", &[
-        "ListTasksHere", "ReadLogsHere", "TaskUsage", "DiskUsage",
+    (Viewer, Scope::Swarm, "/skep.v2.LocalNode/", &[
+        "ListLocalStores", "ListTasksHere", "ReadLogsHere", "TaskUsage", "DiskUsage",
     ]),
-    (Viewer, Scope::Tenant, "/skep.v1.NodeControl/", &["ListImages", "GetImage", "ListVolumes", "GetVolume", "ListLocalCopies"]),
-    (Operator, Scope::Tenant, "/skep.v1.NodeControl/", &["LoadImage", "RemoveImage", "RemoveVolume"]),
-    (Operator, Scope::Swarm, "/skep.v1.NodeControl/", &[
-        "LoadImages", "PullImage", "PushImage", "TagImage", "SaveImages",
-        "PruneImages", "CreateVolume", "PruneVolumes",
+    (Viewer, Scope::Stack, "/skep.v2.LocalNode/", &["OpenPage", "ListDependents"]),
+    (Viewer, Scope::Tenant, "/skep.v2.LocalNode/", &[
+        "ListImages", "GetImage", "ListVolumes", "GetVolume", "ListLocalCopies",
     ]),
-    // A task's files include its volumes, which an operator's services could mount too.
-    (Operator, Scope::Tenant, "/skep.v1.NodeControl/", &["PutFile", "GetFile"]),
-    (Operator, Scope::Tenant, "/skep.v1.Archives/", &["Stat", "Export", "Import"]),
-    (Operator, Scope::Tenant, "/skep.v1.ArchivePaths/", &["StatPath", "ExportPath"]),
+    (Operator, Scope::Stack, "/skep.v2.LocalNode/", &[
+        // Docker's client resolves a tag before it deploys.
+        "ResolveImage", "CheckLogin",
+    ]),
+    (Operator, Scope::Tenant, "/skep.v2.LocalNode/", &[
+        "LoadImage", "RemoveImage", "RemoveVolume", "Stat", "Export", "Import", "StatPath", "ExportPath",
+        // A task's files include its volumes, which an operator's services could mount too.
+        "PutFile", "GetFile",
+    ]),
+    (Operator, Scope::Swarm, "/skep.v2.LocalNode/", &[
+        "LoadImages", "PullImage", "PushImage", "TagImage", "SaveImages", "PruneImages", "CreateVolume",
+        "PruneVolumes",
+    ]),
+    (Viewer, Scope::Stack, "/skep.v2.Logs/", &["Read"]),
+    (Viewer, Scope::Stack, "/skep.v1.NodeControl/", &[
+        // A web UI session has the rights of the user who opened it.
+        "Info",
+    ]),
+    (Viewer, Scope::Stack, "/skep.v2.Operations/", &[
+        "ListProblems", "ListAcknowledgedProblems", "ListFailingServices", "CreateSignInCode", "GetCaller",
+    ]),
+    (Viewer, Scope::Swarm, "/skep.v2.Operations/", &["ListTargets"]),
+    (Operator, Scope::Swarm, "/skep.v2.Operations/", &[
+        "PinNode", "PinNodeTo", "UnpinNode", "UpdateNow",
+        // An acknowledgement also hides a problem from administrators.
+        "AcknowledgeProblem", "UnacknowledgeProblem",
+    ]),
+    (Viewer, Scope::Stack, "/skep.v2.Stacks/", &[
+        "ListStackExpiries", "ListRevisions", "ListPrunedServices", "GetLocalCa", "GetRollout",
+        "ListRoutes", "ListRetainedRoutes",
+    ]),
+    (Operator, Scope::Stack, "/skep.v2.Stacks/", &[
+        "DeployExpiringStack", "RestoreRevision", "ConfirmRollback", "RecordBuild", "RollbackStack",
+        "PromoteRollout", "AbortRollout",
+    ]),
+    (Operator, Scope::Swarm, "/skep.v2.Stacks/", &[
+        // Renewals count against the rate limits of the whole swarm.
+        "RenewCertificate",
+    ]),
+    (Viewer, Scope::Stack, "/skep.v2.Stores/", &[
+        "ListStores", "InspectStore", "ListStoreDetails", "GetStoreGroup",
+    ]),
+    (Operator, Scope::Stack, "/skep.v2.Stores/", &[
+        "RunSql", "GetKey", "SetKey", "ListKeys", "ExportStorePages", "CreateEmptyStore", "MoveStore",
+        // An operator could deploy a service that reads and writes the same data.
+        "ExportStore", "ImportStore", "RemoveStore",
+    ]),
+    (Viewer, Scope::Stack, "/skep.v2.Tasks/", &["ReadServiceLogs"]),
+    (Operator, Scope::Stack, "/skep.v2.Tasks/", &[
+        "OpenTaskStream", "ReadProfile",
+        // An operator could create the same job.
+        "RunCommand",
+    ]),
 ];
 
 /// All that a provisioner may call. The services limit it to its templates and their tenants.
 const PROVISIONER_METHODS: &[&str] = &[
     "/skep.v1.NodeControl/Info",
-    "/skep.v1.TenantTemplates/ListTenantTemplates",
-    "/skep.v1.Tenants/ListTenants",
-    "/skep.v1.Tenants/PutTenants",
-    "/skep.v1.Tenants/RemoveTenant",
+    "/skep.v2.Hosting/ListTenantTemplates",
+    "/skep.v2.Hosting/ListTenants",
+    "/skep.v2.Hosting/PutTenants",
+    "/skep.v2.Hosting/RemoveTenant",
 ];
 
-/// The methods of `Projects` with which an expired visitor downloads its work. They only read.
+/// The methods of `Hosting` with which an expired visitor downloads its work. They only read.
 const GRACE_METHODS: [&str; 3] = ["ListVisitors", "GetProject", "ListLentUpstreams"];
 
 /// The minimum role and the scope that a method requires.
@@ -266,13 +223,18 @@ pub fn proof_of(credential: &[u8]) -> Digest {
 
 /// Checks that `caller` may call `path`.
 pub(crate) fn authorize(view: &View, now: Time, caller: Caller, path: &str) -> Result<()> {
+    // A node of any release must learn of its removal.
+    if let Caller::Node(peer) = caller {
+        expect_member(view, peer)?;
+    }
+    skep_wire::check_protocol(path)?;
     let rule = RULES.iter().find(|rule| path.starts_with(rule.path));
     let Some(rule) = rule else {
         return Err(ErrorCode::UnknownMethod.error(&[path]));
     };
     match caller {
         Caller::Local | Caller::User(_) => {
-            let call = path.strip_prefix("/skep.v1.Projects/").unwrap_or_default();
+            let call = path.strip_prefix("/skep.v2.Hosting/").unwrap_or_default();
             let rights = match in_grace_period(view, now, caller, call) {
                 Some(AccessSpec { role, stack, .. }) => (*role, stack.as_deref()),
                 None => rights_of(view, now, caller)?,
@@ -285,7 +247,7 @@ pub(crate) fn authorize(view: &View, now: Time, caller: Caller, path: &str) -> R
                 false => error,
             })
         }
-        Caller::Node(peer) => authorize_node(view, rule, peer, path),
+        Caller::Node(peer) => authorize_node(rule, peer, path),
         Caller::Stranger if rule.anonymous => Ok(()),
         Caller::Stranger => Err(denied("unauthorized peer: no node certificate".to_owned())),
     }
@@ -413,7 +375,7 @@ fn authorize_user(
     }
 }
 
-fn authorize_node(view: &View, rule: &Rule, peer: Peer, path: &str) -> Result<()> {
+fn expect_member(view: &View, peer: Peer) -> Result<()> {
     if let Some(cluster) = view.cluster()
         && cluster.id != peer.cluster
     {
@@ -422,6 +384,10 @@ fn authorize_node(view: &View, rule: &Rule, peer: Peer, path: &str) -> Result<()
     if view.authority().is_some_and(|authority| authority.removed.contains_key(&peer.node)) {
         return Err(ErrorCode::NodeRemoved.error(&[&peer.node.to_string()]));
     }
+    Ok(())
+}
+
+fn authorize_node(rule: &Rule, peer: Peer, path: &str) -> Result<()> {
     match peer.role {
         NodeRole::Manager if rule.manager => Ok(()),
         NodeRole::Worker if rule.worker => Ok(()),

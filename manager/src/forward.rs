@@ -89,7 +89,7 @@ pub(crate) async fn admit(
     let mut response = next.run(request).await;
     if let Caller::Node(peer) = caller
         && is_direct
-        && path.starts_with("/skep.v1.Dispatcher/")
+        && path.starts_with("/skep.v2.Dispatcher/")
     {
         response.extensions_mut().insert(Heartbeats { reader, node: peer.node });
     }
@@ -158,14 +158,20 @@ impl Forward {
 
     /// Makes sure that a call reads the current state. Writes also read it first.
     async fn confirm_leadership(&self, path: &str) -> Result<(), ProposeError> {
-        let reads = ["/skep.v1.Control/", "/skep.v1.Stacks/", "/skep.v1.VolumeRemovals/"];
+        let reads = [
+            "/skep.v2.Control/",
+            "/skep.v2.Stacks/",
+            "/skep.v2.Broker/CheckVolumeRemoval",
+            "/skep.v2.Broker/ListVolumeDependents",
+            "/skep.v2.Broker/ListOwnCopies",
+        ];
         if reads.iter().any(|it| path.starts_with(it)) { self.group.read().await } else { Ok(()) }
     }
 
     /// Waits for a leader and returns it, or `None` if this manager must respond itself.
     async fn leader(&mut self, path: &str, passed_on: bool) -> Option<Leader> {
         // No session may open before a new leader has written the status of all nodes.
-        let wants_duties = path.starts_with("/skep.v1.Dispatcher/");
+        let wants_duties = path.starts_with("/skep.v2.Dispatcher/");
         let mut leadership = self.group.watch_leadership();
         loop {
             let now = leadership.borrow_and_update().clone();
@@ -369,9 +375,9 @@ mod tests {
         let peer = |role| Peer { node: Id::from_u128(7), cluster: Id::from_u128(8), role };
         let manager = Caller::Node(peer(NodeRole::Manager));
         for (path, header, asked) in [
-            ("/skep.v1.Control/ListNodes", None, true),
-            ("/skep.v1.Dispatcher/Session", None, false),
-            ("/skep.v1.Dispatcher/Session", Some(peer(NodeRole::Worker)), true),
+            ("/skep.v2.Control/ListNodes", None, true),
+            ("/skep.v2.Dispatcher/Session", None, false),
+            ("/skep.v2.Dispatcher/Session", Some(peer(NodeRole::Worker)), true),
         ] {
             let header = header.map(|peer| written(Caller::Node(peer)));
             let mut request = request(manager, header.as_deref());

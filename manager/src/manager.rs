@@ -4,6 +4,7 @@ mod address;
 mod begin;
 mod join;
 mod recovery;
+mod services;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -209,69 +210,6 @@ impl Manager {
         })
     }
 
-    /// All services for this manager's port. The server must put a [`skep_api::Caller`] into every
-    /// request's extensions. Leader-only calls are forwarded to the leader.
-    pub fn router(&self) -> axum::Router {
-        let state = self.forward();
-        let membership = Membership(self.group.clone());
-        let stores = StoreService { control: self.control.clone(), jobs: self.logs.store_jobs() };
-        let tenants = TenantService { control: self.control.clone(), logs: self.logs.clone() };
-        let web_ui = WebUiService { group: self.group.clone(), slot: self.web_ui.clone() };
-        let led = BackupService::new(&self.control, &self.backups, self.logs.store_jobs())
-            .add_to(Routes::new(Called(self.control.clone())))
-            .add_service(pb::web_ui_server::WebUiServer::new(web_ui.clone()))
-            .add_service(pb::stores_server::StoresServer::new(stores.clone()))
-            .add_service(pb::store_catalog_server::StoreCatalogServer::new(stores.clone()))
-            .add_service(pb::store_reports_server::StoreReportsServer::new(stores.clone()))
-            .add_service(pb::store_replication_server::StoreReplicationServer::new(stores.clone()))
-            .add_service(pb::store_group_reports_server::StoreGroupReportsServer::new(
-                stores.clone(),
-            ))
-            .add_service(stores.clone().data_server())
-            .add_service(stores.clone().task_streams_server())
-            .add_service(stores.broker_server())
-            .add_service(pb::rollouts_server::RolloutsServer::new(self.control.clone()))
-            .add_service(pb::routes_server::RoutesServer::new(self.control.clone()))
-            .add_service(pb::route_retention_server::RouteRetentionServer::new(
-                self.control.clone(),
-            ))
-            .add_service(pb::calendar_server::CalendarServer::new(self.control.clone()))
-            .add_service(self.stacks_server())
-            .add_service(self.control.commands_server())
-            .add_service(pb::tenants_server::TenantsServer::new(tenants))
-            .add_service(self.dispatcher_server())
-            .add_service(self.dispatcher.reports_server())
-            .add_service(self.dispatcher.request_reports_server())
-            .add_service(self.ca_server())
-            .add_service(pb::enrolment_server::EnrolmentServer::new(self.control.clone()))
-            .add_service(self.control.readmission_server())
-            .add_service(self.control.targets_server())
-            .add_service(self.control.schedules_server())
-            .add_service(self.control.problems_server(self.notifier.clone()))
-            .add_service(self.dispatcher.relay().server())
-            .add_service(pb::certificates_server::CertificatesServer::new(self.control.clone()))
-            .add_service(pb::logs_server::LogsServer::new(self.logs.clone()))
-            .add_service(pb::profiles_server::ProfilesServer::new(self.logs.clone()))
-            .add_service(pb::retained_logs_server::RetainedLogsServer::new(self.logs.clone()))
-            .add_service(self.logs.broker_server().max_decoding_message_size(MESSAGE_BYTES_MAX))
-            .add_service(pb::raft_membership_server::RaftMembershipServer::new(membership))
-            .into_axum_router()
-            .merge(self.dispatcher.assign_route())
-            .merge(self.control.hosting_routes())
-            .layer(from_fn(crate::request_limits::enforce))
-            .merge(web_ui.pages())
-            .layer(from_fn_with_state(state.clone(), forward));
-        let clock = ClockService(self.group.clone());
-        let raft = RaftService(self.group.clone());
-        let own = Routes::new(pb::raft_server::RaftServer::new(raft))
-            .add_service(pb::manager_clock_server::ManagerClockServer::new(clock))
-            .add_service(pb::backup_peers_server::BackupPeersServer::new(Peers))
-            .add_service(pb::blobs_server::BlobsServer::new(self.transfers.blobs.clone()))
-            .add_service(pb::transfers_server::TransfersServer::new(self.transfers.clone()))
-            .into_axum_router();
-        self.guard(led.merge(own.reset_fallback()))
-    }
-
     /// Authorizes calls to `services`, wherever they are served. The caller comes from the request
     /// extensions, as for [`Self::router`].
     pub fn guard(&self, services: axum::Router) -> axum::Router {
@@ -305,10 +243,6 @@ impl Manager {
     /// The control service with full access, for any tonic server or router.
     pub fn control_server(&self) -> pb::control_server::ControlServer<Control> {
         self.control.clone().server()
-    }
-
-    pub(crate) fn stacks_server(&self) -> pb::stacks_server::StacksServer<Control> {
-        pb::stacks_server::StacksServer::new(self.control.clone())
     }
 
     /// The dispatcher service, for any tonic server or router.

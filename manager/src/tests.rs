@@ -187,8 +187,8 @@ fn serve(manager: &Manager, node: Id<Node>) -> Channel {
             Ok(request)
         }))
         .add_service(manager.control_server())
-        .add_service(manager.stacks_server())
-        .add_service(pb::backup_broker_server::BackupBrokerServer::new(manager.backups.clone()))
+        .add_service(pb::stacks_server::StacksServer::new(manager.handlers()))
+        .add_service(pb::broker_server::BrokerServer::new(manager.handlers()))
         .add_service(manager.dispatcher_server());
     tokio::spawn(router.serve_with_incoming(incoming));
     let mut client = Some(client);

@@ -68,16 +68,15 @@ impl WebUiService {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::web_ui_server::WebUi for WebUiService {
-    async fn create_sign_in_code(
+impl WebUiService {
+    pub(crate) async fn create_sign_in_code(
         &self,
         request: tonic::Request<pb::OpenPageRequest>,
     ) -> RpcResult<pb::OpenPageResponse> {
         answer(self.sign_in_code(caller(request.extensions())))
     }
 
-    async fn get_caller(
+    pub(crate) async fn get_caller(
         &self,
         request: tonic::Request<pb::GetCallerRequest>,
     ) -> RpcResult<pb::GetCallerResponse> {

@@ -20,7 +20,7 @@ pub struct WebUiSettings {
 
 impl WebUiSettings {
     /// The prefix of the path at which nodes pass a browser's request to the managers.
-    pub const PATH: &'static str = "/skep.v1.WebUiPages";
+    pub const PATH: &'static str = "/skep.v2.WebUiPages";
     /// The header in which they name the browser's address.
     pub const CLIENT_HEADER: &'static str = "skep-client";
 

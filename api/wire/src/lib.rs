@@ -21,11 +21,13 @@ pub mod mesh_ping;
 mod needs;
 mod object;
 mod packed;
+mod protocol;
 mod records;
 mod redact;
 mod request_limits;
 mod rewrite;
 mod secrecy;
+mod serve;
 mod service;
 mod spec;
 mod status;
@@ -43,9 +45,11 @@ pub use field::nanos;
 pub use log_source::LogSource;
 pub use needs::dependents;
 pub use packed::{SharedItem, Unpacker};
+pub use protocol::{check_protocol, earlier_daemon};
 pub use records::{add_record, attach_records, records_of};
-pub use request_limits::RequestSchema;
+pub use request_limits::{RequestSchema, path_of};
 pub use secrecy::{SecretOpener, SecretSealer};
+pub use serve::Handling;
 pub use status::{code_of, coded_status, from_status, to_status};
 pub use user_channel::{Authorization, UserChannel, user_channel};
 pub use warnings::{warnings_of, with_warnings};
@@ -58,7 +62,14 @@ pub use warnings::{warnings_of, with_warnings};
     reason = "generated code; proto/ has the docs"
 )]
 pub mod pb {
-    tonic::include_proto!("skep.v1");
+    tonic::include_proto!("skep.v2");
+
+    pub use self::upgrade::*;
+    use crate::pb as v2;
+
+    mod upgrade {
+        tonic::include_proto!("skep.v1");
+    }
 
     /// Messages for OpenTelemetry collectors.
     pub mod otlp {
@@ -77,5 +88,5 @@ pub const STORE_DATA_BYTES_MAX: usize = 9 * 1024 * 1024;
 /// assignments come in one message, whose size follows the swarm's state.
 pub const ANSWER_BYTES_MAX: usize = u32::MAX as usize;
 
-/// The metadata key of a `LogBroker.Publish` call that says why the node sends no lines.
+/// The metadata key of a `Broker.Publish` call that says why the node sends no lines.
 pub const LOG_REFUSAL_KEY: &str = "skep-log-refusal-bin";

@@ -6,7 +6,7 @@ use crate::{UserChannel, pb};
 
 /// Asks a node for the dependents of a resource. A failure gives one entry which says so.
 pub async fn dependents(
-    mut node: pb::node_control_client::NodeControlClient<UserChannel>,
+    mut node: pb::local_node_client::LocalNodeClient<UserChannel>,
     kind: pb::ResourceKind,
     name: &str,
 ) -> Vec<pb::Dependent> {

@@ -17,6 +17,11 @@ const FIELDS_MAX: usize = 500_000;
 /// Nesting of messages. The deepest request has fewer than ten levels.
 const DEPTH_MAX: usize = 32;
 
+/// The path of `Service/Method`, which begins with the service's package.
+pub fn path_of(method: &str) -> Option<&'static str> {
+    PATHS.iter().copied().find(|path| path.rsplit('.').next() == Some(method))
+}
+
 /// The structure of a method's request.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestSchema(pub(crate) usize);

@@ -11,7 +11,7 @@ use crate::request_limits::{MESSAGES, RequestSchema};
 impl pb::DeployStackRequest {
     /// Decodes a request, after applying `edit` to each string and each content that is UTF-8.
     pub fn decode_edited(encoded: &[u8], edit: &dyn Fn(&str) -> String) -> Option<Self> {
-        let schema = RequestSchema::of("/skep.v1.Control/DeployStack")?;
+        let schema = RequestSchema::of("/skep.v2.Control/DeployStack")?;
         // This also bounds the recursion.
         schema.check(encoded).ok()?;
         Self::decode(rewrite(schema.0, encoded, edit).ok()?.as_slice()).ok()

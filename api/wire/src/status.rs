@@ -4,12 +4,13 @@ use skep_api::{CodedError, Error, ErrorCode, ErrorKind};
 use tonic::metadata::{BinaryMetadataValue, MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
+use crate::protocol;
 use crate::records::{RECORDS_BYTES_MAX, attach_records};
 
 /// Carries an error's hint; `-bin`, so that any text may be in it.
 const HINT: &str = "skep-hint-bin";
 /// Carries the name of an error's code, or `other`. Skep 0.3.0 and earlier do not send it.
-const CODE: &str = "skep-code";
+pub(crate) const CODE: &str = "skep-code";
 
 /// The longest error message. It travels in headers, which hyper limits to 16 KiB, and
 /// percent-encoding can triple it: 3 * 4096 plus a base64 hint fit.
@@ -26,6 +27,7 @@ pub fn to_status(error: &Error) -> Status {
 /// Like [`to_status`], with the code and the records that the error got where it arose.
 pub fn coded_status(coded: &CodedError) -> Status {
     let (error, mut metadata) = (&coded.error, MetadataMap::new());
+    metadata.insert(protocol::HEADER, MetadataValue::from_static(protocol::NUMBER));
     metadata.insert(CODE, MetadataValue::from_static(coded.code.map_or("other", ErrorCode::name)));
     if let Err(too_large) = attach_records(&mut metadata, &coded.records) {
         return to_status(&too_large);

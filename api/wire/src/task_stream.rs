@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Notify, mpsc};
 use tonic::{Status, Streaming};
 
-use crate::pb::task_streams_client::TaskStreamsClient;
+use crate::pb::tasks_client::TasksClient;
 use crate::{UserChannel, pb, to_status};
 
 /// The `StoreJob::kind` that offers a stream to a node. The released enum cannot gain a value.
@@ -38,7 +38,7 @@ pub struct TaskStream {
 impl TaskStream {
     /// Returns once the leader has admitted `start`, and has reached the node if it needs to.
     pub async fn open(
-        mut leader: TaskStreamsClient<UserChannel>,
+        mut leader: TasksClient<UserChannel>,
         start: pb::TaskStreamStart,
     ) -> Result<Self, Status> {
         let (to, queued) = mpsc::unbounded_channel();

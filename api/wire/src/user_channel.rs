@@ -24,17 +24,15 @@ pub fn user_channel(channel: Channel, authorization: Option<HeaderValue>) -> Use
 
 /// Defines methods that each return a client of one service, over the type's `user_channel()`.
 ///
-/// The methods' visibility comes first. A line is `method: module::Client;`, optionally with the
-/// size of the largest response after a comma. Without one, tonic's limit of 4 MiB applies.
+/// The methods' visibility comes first. A line is `method: module::Client;`.
 #[macro_export]
 macro_rules! user_clients {
     ($vis:vis, {
-        $($(#[$doc:meta])* $method:ident: $module:ident::$client:ident $(, $max:expr)?;)+
+        $($method:ident: $module:ident::$client:ident;)+
     }) => {$(
-        $(#[$doc])*
         $vis fn $method(&self) -> $crate::pb::$module::$client<$crate::UserChannel> {
             $crate::pb::$module::$client::new(self.user_channel())
-                $(.max_decoding_message_size($max))?
+                .max_decoding_message_size($crate::ANSWER_BYTES_MAX)
         }
     )+};
 }

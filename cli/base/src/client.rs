@@ -121,49 +121,17 @@ impl Client {
     }
 
     skep_wire::user_clients!(pub, {
-        control: control_client::ControlClient, ANSWER_BYTES_MAX;
-        stacks: stacks_client::StacksClient, ANSWER_BYTES_MAX;
-        node: node_control_client::NodeControlClient, ANSWER_BYTES_MAX;
-        archives: archives_client::ArchivesClient;
-        logs: logs_client::LogsClient, ANSWER_BYTES_MAX;
-        profiles: profiles_client::ProfilesClient;
-        retained_logs: retained_logs_client::RetainedLogsClient, ANSWER_BYTES_MAX;
-        store_replication: store_replication_client::StoreReplicationClient;
-        store_catalog: store_catalog_client::StoreCatalogClient, ANSWER_BYTES_MAX;
-        store_data: store_data_client::StoreDataClient, ANSWER_BYTES_MAX;
-        local_stores: local_stores_client::LocalStoresClient;
+        control: control_client::ControlClient;
+        stacks: stacks_client::StacksClient;
+        hosting: hosting_client::HostingClient;
         stores: stores_client::StoresClient;
-        backups: backups_client::BackupsClient, ANSWER_BYTES_MAX;
-        backup_coverage: backup_coverage_client::BackupCoverageClient, ANSWER_BYTES_MAX;
-        restores: restores_client::RestoresClient, ANSWER_BYTES_MAX;
-        /// The branches and restore checks of backups.
-        backup_lineage: backup_lineage_client::BackupLineageClient, ANSWER_BYTES_MAX;
+        backups: backups_client::BackupsClient;
+        operations: operations_client::OperationsClient;
+        logs: logs_client::LogsClient;
+        tasks: tasks_client::TasksClient;
+        node: local_node_client::LocalNodeClient;
+        node_control: node_control_client::NodeControlClient;
         rebuild: rebuild_client::RebuildClient;
-        certificates: certificates_client::CertificatesClient;
-        web_ui: web_ui_client::WebUiClient;
-        commands: commands_client::CommandsClient;
-        task_streams: task_streams_client::TaskStreamsClient;
-        targets: targets_client::TargetsClient, ANSWER_BYTES_MAX;
-        volume_moves: volume_moves_client::VolumeMovesClient, ANSWER_BYTES_MAX;
-        rollouts: rollouts_client::RolloutsClient;
-        route_retention: route_retention_client::RouteRetentionClient;
-        routes: routes_client::RoutesClient;
-        calendar: calendar_client::CalendarClient;
-        enrolment: enrolment_client::EnrolmentClient, ANSWER_BYTES_MAX;
-        readmission: readmission_client::ReadmissionClient;
-        tenants: tenants_client::TenantsClient, ANSWER_BYTES_MAX;
-        tenant_templates: tenant_templates_client::TenantTemplatesClient, ANSWER_BYTES_MAX;
-        invitations: invitations_client::InvitationsClient, ANSWER_BYTES_MAX;
-        /// The upstreams that invitations lend.
-        loans: loans_client::LoansClient;
-        /// The visitors of invitations.
-        projects: projects_client::ProjectsClient, ANSWER_BYTES_MAX;
-        shared_images: shared_images_client::SharedImagesClient;
-        stack_expiries: stack_expiries_client::StackExpiriesClient, ANSWER_BYTES_MAX;
-        /// Problems and webhooks.
-        problems: problems_client::ProblemsClient, ANSWER_BYTES_MAX;
-        /// The revisions of stacks.
-        revisions: revisions_client::RevisionsClient, ANSWER_BYTES_MAX;
     });
 
     /// Whether it presents a token or uses TLS. Otherwise its user is an administrator.
@@ -186,7 +154,7 @@ impl Client {
             return self.connect().await.map(drop);
         }
         // Each ssh connection is a login, so test the one that the command goes on to use.
-        match self.node().info(skep_wire::pb::InfoRequest {}).await {
+        match self.node_control().info(skep_wire::pb::InfoRequest {}).await {
             // Only transport errors have a source.
             Err(status) if std::error::Error::source(&status).is_some() => {
                 Err(self.no_daemon(&std::io::Error::other(status.message())))

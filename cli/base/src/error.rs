@@ -89,6 +89,9 @@ impl std::error::Error for CliError {}
 
 impl From<tonic::Status> for CliError {
     fn from(status: tonic::Status) -> Self {
+        if let Some(error) = skep_wire::earlier_daemon(&status) {
+            return error.into();
+        }
         let error = Self::from_daemon(&skep_wire::from_status(&status));
         if skep_wire::code_of(&status) == Some(skep_api::ErrorCode::UnknownMethod) {
             return error.hint("this needs a newer daemon: upgrade every manager");

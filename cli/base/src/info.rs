@@ -60,7 +60,7 @@ pub async fn info(client: &Client, args: &FormatOnly) -> CliResult<()> {
 
 /// The fields of Docker's `/info` for a worker-only node, which does not serve Docker's API.
 async fn of_worker_only(client: &Client) -> CliResult<Value> {
-    let info = client.node().info(skep_wire::pb::InfoRequest {}).await?.into_inner();
+    let info = client.node_control().info(skep_wire::pb::InfoRequest {}).await?.into_inner();
     let managers = Vec::from_iter(info.managers.iter().map(|addr| json!({ "Addr": addr })));
     let swarm = json!({
         "LocalNodeState": info.state,
@@ -228,7 +228,7 @@ async fn server_version(client: &Client) -> CliResult<Value> {
     if let Some(version) = client.json_if_served("/version").await? {
         return Ok(version);
     }
-    let info = client.node().info(skep_wire::pb::InfoRequest {}).await?.into_inner();
+    let info = client.node_control().info(skep_wire::pb::InfoRequest {}).await?.into_inner();
     Ok(json!({ "Version": info.version, "Os": info.os, "Arch": info.arch }))
 }
 

@@ -15,13 +15,15 @@ const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
 /// Restarts the daemon, and waits until it responds again.
 pub async fn run(client: &Client) -> CliResult<()> {
-    let before = client.node().info(pb::InfoRequest {}).await?.into_inner();
-    client.node().restart(pb::RestartRequest {}).await?;
+    let before = client.node_control().info(pb::InfoRequest {}).await?.into_inner();
+    // A daemon of any release understands this call, so its refusal is shown as it is.
+    let refused = |status| CliError::from_daemon(&skep_wire::from_status(&status));
+    client.node_control().restart(pb::RestartRequest {}).await.map_err(refused)?;
     let limit = Instant::now() + RESTART_MAX;
     loop {
         tokio::time::sleep(RESTART_PAUSE).await;
         // The socket stays open, so a call waits for the new daemon.
-        let info = async { client.node().info(pb::InfoRequest {}).await };
+        let info = async { client.node_control().info(pb::InfoRequest {}).await };
         let now = match tokio::time::timeout_at(limit.into(), info).await {
             Ok(Ok(info)) => info.into_inner(),
             _ if Instant::now() < limit => continue,

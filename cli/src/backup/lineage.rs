@@ -32,18 +32,13 @@ pub(crate) async fn settle(client: &Client, name: String) {
 
 /// The items of the status.
 pub(super) async fn items(client: &Client) -> CliResult<Vec<pb::LineageItem>> {
-    Ok(client
-        .backup_lineage()
-        .get_lineage(pb::GetLineageRequest::default())
-        .await?
-        .into_inner()
-        .items)
+    Ok(client.backups().get_lineage(pb::GetLineageRequest::default()).await?.into_inner().items)
 }
 
 /// Tells the leader whether each snapshot could be restored.
 pub(super) async fn record_proofs(client: &Client, snapshots: BTreeMap<String, bool>) {
     let request = pb::RecordProofsRequest { snapshots };
-    if let Err(error) = client.backup_lineage().record_proofs(request).await {
+    if let Err(error) = client.backups().record_proofs(request).await {
         let why = CliError::from(error).message;
         out::note(&format!("warning: the swarm has not recorded this check: {why}"));
     }
@@ -52,5 +47,5 @@ pub(super) async fn record_proofs(client: &Client, snapshots: BTreeMap<String, b
 async fn send_acceptance(client: &Client, name: String, restored: bool) -> Result<(), Status> {
     let mut request = pb::AcceptBranchRequest::default();
     (request.name, request.restored) = (name, restored);
-    Box::pin(client.backup_lineage().accept_branch(request)).await.map(drop)
+    Box::pin(client.backups().accept_branch(request)).await.map(drop)
 }

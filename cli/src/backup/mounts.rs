@@ -34,9 +34,7 @@ pub(super) async fn sources(
     let others = Vec::from_iter(others.into_iter().filter(|_| !request.services.is_empty()));
     for some in others.chunks(MATCHED_NAMES_MAX) {
         request.volumes = some.to_vec();
-        found.extend(
-            client.volume_moves().match_volumes(request.clone()).await?.into_inner().sources,
-        );
+        found.extend(client.backups().match_volumes(request.clone()).await?.into_inner().sources);
     }
     Ok(found)
 }

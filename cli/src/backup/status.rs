@@ -182,7 +182,7 @@ pub(super) async fn request(client: &Client, timeout: Option<Duration>) -> CliRe
 
 /// The progress of the last request.
 async fn follow(client: &Client) -> tonic::Result<tonic::Response<pb::BackupStatus>> {
-    client.backup_coverage().follow_backup(pb::FollowBackupRequest {}).await
+    client.backups().follow_backup(pb::FollowBackupRequest {}).await
 }
 
 fn incomplete(error: &str, old: &[&pb::BackupItem]) -> CliError {
@@ -232,7 +232,7 @@ pub(super) fn check_tuning(tuning: &pb::BackupTuning) -> CliResult<()> {
 /// Changes the values that are set in `tuning`, and prints all.
 pub(super) async fn tune(client: &Client, tuning: pb::BackupTuning) -> CliResult<()> {
     let is_query = tuning == pb::BackupTuning::default();
-    let tuning = match client.backup_coverage().tune_backups(tuning).await {
+    let tuning = match client.backups().tune_backups(tuning).await {
         // Only an administrator may read them.
         Err(error) if is_query && error.code() == tonic::Code::PermissionDenied => return Ok(()),
         response => response?.into_inner(),

@@ -48,7 +48,7 @@ async fn run(
     command.args = Vec::from_iter(args.iter().map(|word| (*word).to_owned()));
     command.dir = "/".to_owned();
     (start.target, start.command) = (task.to_owned(), Some(command));
-    let open = async |_| TaskStream::open(client.task_streams(), start.clone()).await;
+    let open = async |_| TaskStream::open(client.tasks(), start.clone()).await;
     let opened = Box::pin(crate::shell::supplied(client, tonic::Request::new(()), open)).await?;
     // An empty piece ends the input.
     let pieces = stream::repeat_with(move || -> io::Result<Vec<u8>> {

@@ -10,7 +10,7 @@ pub(super) async fn run(client: &Client, expires: &str, nodes: &[String]) -> Cli
     let (within_ns, mut errors) = (access::lifetime(expires)?, Errors::default());
     for node in nodes {
         let request = pb::ReadmitNodeRequest { node: node.clone(), within_ns };
-        match client.readmission().readmit_node(request).await {
+        match client.operations().readmit_node(request).await {
             Ok(_) if within_ns == 0 => out::line(&format!("Node {node} will not be readmitted."))?,
             Ok(_) => out::line(&format!(
                 "Node {node} will be readmitted if it connects within {expires}."

@@ -26,7 +26,7 @@ pub(super) async fn list(client: &Client, format: Option<&str>, nodes: &[String]
     for name in nodes {
         request.nodes.push(queries::node(client, name).await?.id.to_string());
     }
-    let mut targets = client.targets().list_targets(request).await?.into_inner().targets;
+    let mut targets = client.operations().list_targets(request).await?.into_inner().targets;
     targets.sort_by_cached_key(|it| (natural(&it.hostname), natural(&it.service)));
     let rows = targets.into_iter().map(|it| {
         let target = it.target.unwrap_or_default();
@@ -60,7 +60,7 @@ pub(super) async fn pin(
 ) -> CliResult<()> {
     let request = request(client, node, stack).await?;
     let pinned = match &to {
-        None => client.targets().pin_node(request).await?.into_inner(),
+        None => client.operations().pin_node(request).await?.into_inner(),
         Some(revision) => pin_to(client, request, revision).await?,
     };
     pinned.warnings.iter().for_each(|text| out::note(&format!("warning: {text}")));
@@ -78,12 +78,12 @@ async fn pin_to(
 ) -> CliResult<pb::PinNodeResponse> {
     let mut request = pb::PinNodeToRequest::default();
     (request.node, request.stack, request.revision) = (node, stack, revision.to_owned());
-    Ok(client.targets().pin_node_to(request).await?.into_inner())
+    Ok(client.operations().pin_node_to(request).await?.into_inner())
 }
 
 pub(super) async fn unpin(client: &Client, node: &str, stack: Option<String>) -> CliResult<()> {
     let request = request(client, node, stack).await?;
-    match client.targets().unpin_node(request).await?.into_inner().services.as_slice() {
+    match client.operations().unpin_node(request).await?.into_inner().services.as_slice() {
         [] => out::line(&format!("Nothing to unpin on {node}")),
         services => out::line(&format!("Unpinned on {node}: {}", services.join(", "))),
     }
@@ -95,7 +95,7 @@ pub(super) async fn update_now(
     stack: Option<String>,
 ) -> CliResult<()> {
     let request = request(client, node, stack).await?;
-    match client.targets().update_now(request).await?.into_inner().services.as_slice() {
+    match client.operations().update_now(request).await?.into_inner().services.as_slice() {
         [] => out::line(&format!("No update waits for a window or lock on {node}")),
         services => out::line(&format!("No longer waiting on {node}: {}", services.join(", "))),
     }
@@ -117,13 +117,14 @@ pub(super) async fn summaries(
     client: &Client,
     are_requested: bool,
 ) -> CliResult<BTreeMap<String, String>> {
-    let mut targets = match client.targets().list_targets(pb::ListTargetsRequest::default()).await {
-        // A credential for one stack.
-        Err(status) if !are_requested && status.code() == tonic::Code::PermissionDenied => {
-            Vec::new()
-        }
-        response => response?.into_inner().targets,
-    };
+    let mut targets =
+        match client.operations().list_targets(pb::ListTargetsRequest::default()).await {
+            // A credential for one stack.
+            Err(status) if !are_requested && status.code() == tonic::Code::PermissionDenied => {
+                Vec::new()
+            }
+            response => response?.into_inner().targets,
+        };
     if !are_requested && !targets.iter().any(|it| it.needs_attention) {
         targets.clear();
     }

@@ -59,7 +59,7 @@ pub(super) async fn held_warning(client: &Client, service: &Service) -> CliResul
         )));
     }
     let request = pb::GetRolloutRequest { service: service.id.to_string() };
-    let rollout = client.rollouts().get_rollout(request).await?.into_inner();
+    let rollout = client.stacks().get_rollout(request).await?.into_inner();
     let is_held = !super::current::is_updating(service)
         && rollout.versions.iter().any(|it| it.role != "current" && it.running > 0)
         && matches!(
@@ -89,7 +89,7 @@ pub(super) async fn failing_problem(
             .as_ref()
             .is_some_and(|it| it.failure_action == UpdateFailureAction::Continue);
     let name = &service.spec.name;
-    let problems = client.problems().list_problems(pb::ListProblemsRequest::default()).await?;
+    let problems = client.operations().list_problems(pb::ListProblemsRequest::default()).await?;
     let own = problems.into_inner().problems.into_iter().filter(|it| it.object == *name);
     let mut failures = own.filter_map(|problem| {
         let hint = match problem.kind.as_str() {

@@ -73,7 +73,7 @@ impl Stages {
         let now = Instant::now();
         if self.must_read(state, now) {
             let request = pb::GetRolloutRequest { service: service.id.to_string() };
-            let rollout = match client.rollouts().get_rollout(request).await {
+            let rollout = match client.stacks().get_rollout(request).await {
                 // Managers that predate stages lack the call.
                 Err(_) if !has_stages => pb::Rollout::default(),
                 response => response?.into_inner(),

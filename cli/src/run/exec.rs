@@ -17,7 +17,7 @@ use crate::{args, flags};
 pub(crate) async fn run(client: &Client, args: args::Exec) -> CliResult<()> {
     let input = Input::new(args.interactive, args.tty)?;
     let start = start(&args).map_err(|error| error.code(CODE_NOT_RUN))?;
-    let open = async |_| TaskStream::open(client.task_streams(), start.clone()).await;
+    let open = async |_| TaskStream::open(client.tasks(), start.clone()).await;
     let opened = crate::shell::supplied(client, tonic::Request::new(()), open).await;
     let stream = opened.map_err(|status| CliError::from(status).code(CODE_NOT_RUN))?;
     let end = relay(stream, input).await?;

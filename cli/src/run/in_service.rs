@@ -71,7 +71,7 @@ async fn begin(client: &Client, args: args::ServiceRun) -> CliResult<(Call, Stri
     let (to, mut queued) = mpsc::unbounded_channel();
     send(&to, |first| (first.start, first.data) = (Some(start), call));
     let sent = stream::poll_fn(move |context| queued.poll_recv(context));
-    let mut from = client.commands().run_command(sent).await?.into_inner();
+    let mut from = client.tasks().run_command(sent).await?.into_inner();
     let created = from.message().await?.ok_or_else(disconnected)?;
     for warning in &created.warnings {
         out::note(&format!("WARNING: {warning}"));

@@ -29,7 +29,7 @@ pub(crate) async fn run(client: &Client, args: args::PortForward) -> CliResult<(
     let mut start = pb::TaskStreamStart::default();
     start.target.clone_from(&args.target);
     (start.node, start.port) = (args.node.unwrap_or_default(), port.into());
-    let forward = TaskStream::open(client.task_streams(), start).await?;
+    let forward = TaskStream::open(client.tasks(), start).await?;
     let (id, address) = (forward.opened.forward, listener.local_addr()?);
     out::line(&format!("Forwarding {address} to port {port} of {}", args.target))?;
     let (mut closed, mut open) = (Box::pin(forward.closed()), FuturesUnordered::new());
@@ -54,7 +54,7 @@ async fn connect(client: &Client, forward: u64, mut socket: TcpStream) -> CliRes
         .map_err(std::io::Error::from)?;
     let start = pb::TaskStreamStart { forward, ..Default::default() };
     let failure = |status: tonic::Status| CliError::new(status.message());
-    let stream = TaskStream::open(client.task_streams(), start).await.map_err(failure)?;
+    let stream = TaskStream::open(client.tasks(), start).await.map_err(failure)?;
     let (reader, mut writer) = socket.split();
     let (texts, mut received) = mpsc::channel::<pb::CommandText>(1);
     let relayed = stream.relay(pieces(reader), texts).map_err(failure);

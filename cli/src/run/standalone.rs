@@ -28,7 +28,7 @@ pub(super) async fn create(
     mut spec: ServiceSpec,
 ) -> CliResult<()> {
     standalone::set_restart(&mut spec, args.restart.as_deref().unwrap_or("no"))?;
-    let node = client.node().info(pb::InfoRequest {}).await?.into_inner().node_id;
+    let node = client.node_control().info(pb::InfoRequest {}).await?.into_inner().node_id;
     standalone::place(&mut spec, &node.unwrap_or_default());
     let id = service_calls::submit_spec(client, &args.job, spec).await?;
     if let Err(error) = started(client, &id, &[], args.job.waiting).await? {
@@ -153,7 +153,7 @@ async fn new_home(client: &Client, service: &Service) -> CliResult<Option<String
     let Some(node) = only.strip_prefix(&standalone::constraint("")) else { return Ok(None) };
     match client.control().get_node(pb::ByName { name: node.to_owned() }).await {
         Err(status) if status.code() == tonic::Code::NotFound => {
-            Ok(client.node().info(pb::InfoRequest {}).await?.into_inner().node_id)
+            Ok(client.node_control().info(pb::InfoRequest {}).await?.into_inner().node_id)
         }
         _ => Ok(None),
     }

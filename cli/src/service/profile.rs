@@ -39,7 +39,7 @@ pub(super) async fn run(
     }
     let (mut request, name) = (pb::ProfileRequest::default(), task.short_name(&row.service_name));
     request.task = task.id.to_string();
-    let batches = client.profiles().read_profile(request).await?.into_inner();
+    let batches = client.tasks().read_profile(request).await?.into_inner();
     out::note(&format!("Sampling {name} on {} for {time}", row.node_name));
     let mut report = Report::new(&name);
     let received = tokio::select! {

@@ -13,7 +13,7 @@ pub(super) async fn run(client: &Client, verb: ServiceRollout) -> CliResult<()> 
     let (rollout, after, waiting) = match verb {
         ServiceRollout::Status { format, service } => {
             let request = pb::GetRolloutRequest { service };
-            let rollout = client.rollouts().get_rollout(request).await?.into_inner();
+            let rollout = client.stacks().get_rollout(request).await?.into_inner();
             return match format {
                 Some(format) => out::print_formatted(&value(&rollout), Some(&format)),
                 None => out::raw(page(&rollout).as_bytes()),
@@ -21,12 +21,12 @@ pub(super) async fn run(client: &Client, verb: ServiceRollout) -> CliResult<()> 
         }
         ServiceRollout::Promote { force, waiting, service } => {
             let request = pb::PromoteRolloutRequest { service, force };
-            let done = client.rollouts().promote_rollout(request).await?;
+            let done = client.stacks().promote_rollout(request).await?;
             (done.into_inner(), After::Change, waiting)
         }
         ServiceRollout::Abort { waiting, service } => {
             let request = tonic::Request::new(pb::AbortRolloutRequest { service });
-            let call = async |request| client.rollouts().abort_rollout(request).await;
+            let call = async |request| client.stacks().abort_rollout(request).await;
             let lines = |response: &tonic::Response<pb::Rollout>| {
                 let joined = skep_wire::warnings_of(response);
                 joined.iter().flat_map(|text| text.lines()).map(str::to_owned).collect()

@@ -138,7 +138,7 @@ pub(super) async fn send(
         };
         let request =
             request.map(|it| pb::DeployExpiringStackRequest { deploy: Some(it), expires });
-        client.stack_expiries().deploy_expiring_stack(request).await
+        client.stacks().deploy_expiring_stack(request).await
     };
     let request = revisions::described(deploy, provenance)?;
     let (done, warnings) =

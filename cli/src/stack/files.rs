@@ -387,7 +387,7 @@ pub(super) fn is_marker(file: &str) -> bool {
 pub(super) async fn detect_tenant(client: &Client) {
     // The command itself reports any failure.
     if client.has_credential()
-        && let Ok(caller) = client.web_ui().get_caller(pb::GetCallerRequest {}).await
+        && let Ok(caller) = client.operations().get_caller(pb::GetCallerRequest {}).await
         && let pb::GetCallerResponse { tenant, tenant_domain, .. } = caller.into_inner()
         && !tenant.is_empty()
     {

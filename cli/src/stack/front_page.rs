@@ -151,7 +151,8 @@ async fn locate(
         return Err(CliError::new(task.status.err.clone()));
     }
     let unreachable = || CliError::new("it is not published at the daemon's address");
-    let info = client.node().info(pb::InfoRequest {}).await.map(tonic::Response::into_inner);
+    let info =
+        client.node_control().info(pb::InfoRequest {}).await.map(tonic::Response::into_inner);
     let pb::InfoResponse { node_id: own, node_addr, .. } = info.unwrap_or_default();
     let is_local = matches!(client.address(), Address::Unix(_));
     let address = |bound: Option<IpAddr>, port: u16| {
@@ -190,7 +191,7 @@ fn listener(node_addr: &str, port: u16) -> Option<IpAddr> {
 
 async fn first_route(client: &Client, service: &Service) -> CliResult<Option<pb::RouteStatus>> {
     let id = service.id.to_string();
-    let mut batches = client.routes().list_routes(pb::ListRoutesRequest {}).await?.into_inner();
+    let mut batches = client.stacks().list_routes(pb::ListRoutesRequest {}).await?.into_inner();
     while let Some(batch) = batches.message().await? {
         if let Some(route) = batch.routes.into_iter().find(|route| route.service_id == id) {
             return Ok(Some(route));

@@ -28,7 +28,7 @@ pub(super) async fn list(
     stack: &str,
 ) -> CliResult<tonic::Response<pb::ListRevisionsResponse>> {
     check_name(stack)?;
-    Ok(client.revisions().list_revisions(pb::ByName { name: stack.to_owned() }).await?)
+    Ok(client.stacks().list_revisions(pb::ByName { name: stack.to_owned() }).await?)
 }
 
 /// Lists the revisions, newest first.

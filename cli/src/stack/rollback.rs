@@ -22,7 +22,7 @@ pub(super) async fn run(client: &Client, stack: &str, args: &StackRollback) -> C
     let mut request = pb::RestoreRevisionRequest::default();
     (request.stack, request.revision) = (stack.to_owned(), args.to.clone().unwrap_or_default());
     (request.prune, request.dry_run) = (args.prune, args.dry_run);
-    let call = async |request| client.revisions().restore_revision(request).await;
+    let call = async |request| client.stacks().restore_revision(request).await;
     let sent = losses::show_first(client, tonic::Request::new(request), call, |it| {
         it.get_ref().warnings.clone()
     });
@@ -43,8 +43,7 @@ pub(super) async fn run(client: &Client, stack: &str, args: &StackRollback) -> C
     {
         return Ok(());
     }
-    let confirmed =
-        client.revisions().confirm_rollback(pb::ByName { name: stack.to_owned() }).await;
+    let confirmed = client.stacks().confirm_rollback(pb::ByName { name: stack.to_owned() }).await;
     if let Err(status) = confirmed {
         out::note(&format!(
             "warning: the next `skep stack rollback` may repeat this one: {}",

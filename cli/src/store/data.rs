@@ -36,7 +36,7 @@ pub(super) async fn sql(client: &Client, args: StoreSql) -> CliResult<()> {
     format.map(out::check_template).transpose()?;
     let request =
         pb::RunSqlRequest { store: full_name(args.name)?, script: script(args.sql, args.file)? };
-    let output = client.store_data().run_sql(request).await?;
+    let output = client.stores().run_sql(request).await?;
     let mut output = output.into_inner();
     let mut results = Vec::<Rows>::new();
     let mut summary = None;
@@ -69,7 +69,7 @@ pub(super) async fn get(client: &Client, store: String, key: String) -> CliResul
     let store = full_name(store)?;
     let missing = CliError::new(format!("store {store} has no key {:?}", excerpt(&key)))
         .hint(format!("`skep store keys {store}` lists its keys"));
-    let found = client.store_data().get_key(pb::GetKeyRequest { store, key }).await;
+    let found = client.stores().get_key(pb::GetKeyRequest { store, key }).await;
     let value = found?.into_inner().value.ok_or(missing)?;
     match (io::stdout().is_terminal(), str::from_utf8(&value)) {
         (false, _) => out::raw(&value),
@@ -89,7 +89,7 @@ pub(super) async fn set(client: &Client, args: StoreSet) -> CliResult<()> {
         (None, file) => Some(read(file.as_deref().unwrap_or(Path::new("-")), "value")?),
     };
     let request = pb::SetKeyRequest { store: full_name(args.name)?, key: args.key, value };
-    client.store_data().set_key(request).await?;
+    client.stores().set_key(request).await?;
     Ok(())
 }
 
@@ -100,7 +100,7 @@ pub(super) async fn keys(
     format: Option<&str>,
 ) -> CliResult<()> {
     let store = full_name(store)?;
-    let pages = client.store_data().list_keys(pb::ListKeysRequest { store, prefix }).await;
+    let pages = client.stores().list_keys(pb::ListKeysRequest { store, prefix }).await;
     let mut pages = pages?.into_inner();
     let mut keys = BTreeSet::new();
     while let Some(page) = pages.message().await? {

@@ -116,7 +116,7 @@ async fn download(
         out::note("The export was not checked, because this client-only build has no SQLite");
         return Ok(Ok(()));
     }
-    let pages = client.store_catalog().export_store_pages(request).await?;
+    let pages = client.stores().export_store_pages(request).await?;
     let mut writer = Writer::new(directory);
     let apply = |data: Vec<u8>| writer.apply(&Segment::from_bytes(data)?);
     receive(pages.into_inner(), directory, apply).await?;

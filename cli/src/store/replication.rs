@@ -12,7 +12,7 @@ pub(super) struct Group(pb::StoreGroupInfo);
 
 impl Group {
     pub(super) async fn get(client: &Client) -> CliResult<Self> {
-        let group = client.store_replication().get_store_group(pb::GetStoreGroupRequest {}).await?;
+        let group = client.stores().get_store_group(pb::GetStoreGroupRequest {}).await?;
         Ok(Self(group.into_inner()))
     }
 
@@ -46,7 +46,7 @@ pub(super) async fn recover(client: &Client, from: Option<String>, force: bool) 
             .hint("start those nodes if you can; if not, make sure that they are off and add `--force`"));
     }
     let request = pb::RecoverStoresRequest { node: from.unwrap_or_default() };
-    let response = client.store_replication().recover_stores(request).await?;
+    let response = client.stores().recover_stores(request).await?;
     let node = &response.get_ref().node_name;
     out::line(&format!("Recovered the replicated stores from node {node}"))?;
     out::warnings(&response);

@@ -40,7 +40,7 @@ pub(super) async fn join_token(
     if rotate {
         out::line(&format!("Successfully rotated {role} join token.\n"))?;
     }
-    let info = client.node().info(pb::InfoRequest {}).await?.into_inner();
+    let info = client.node_control().info(pb::InfoRequest {}).await?.into_inner();
     let addr = manager_addr(client, &info.node_id.unwrap_or_default()).await?;
     out::line(&command(named, &token, &addr))
 }
@@ -130,7 +130,7 @@ pub(super) fn unlock_command(key: &str) -> String {
 
 /// `skep swarm unlock`
 pub(super) async fn unlock(client: &Client) -> CliResult<()> {
-    let info = client.node().info(pb::InfoRequest {}).await?.into_inner();
+    let info = client.node_control().info(pb::InfoRequest {}).await?.into_inner();
     check_locked(&info.state)?;
     let key = read_key("Enter unlock key: ")?;
     client.node().unlock_swarm(pb::UnlockSwarmRequest { key }).await?;

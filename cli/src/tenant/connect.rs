@@ -29,7 +29,7 @@ pub(super) async fn print(client: &Client, tenant: &pb::Tenant, token: &str) -> 
 
 /// The variables that lead to the daemon. It never fails, because a new token must still be shown.
 pub(super) async fn environment(client: &Client) -> String {
-    let info = client.node().info(pb::InfoRequest {}).await;
+    let info = client.node_control().info(pb::InfoRequest {}).await;
     let tls = info.ok().and_then(|info| tls_address(info.get_ref()));
     let host = match (client.address(), &tls) {
         (own @ Address::Tcp(_), _) | (own, None) => own.to_string(),

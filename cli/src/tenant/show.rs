@@ -40,7 +40,7 @@ const USAGE_NUMBERS: &[Column] = &[
 ];
 
 pub(super) async fn list(client: &Client, names: Vec<String>) -> CliResult<Vec<pb::Tenant>> {
-    Ok(client.tenants().list_tenants(pb::ListTenantsRequest { names }).await?.into_inner().tenants)
+    Ok(client.hosting().list_tenants(pb::ListTenantsRequest { names }).await?.into_inner().tenants)
 }
 
 pub(super) async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
@@ -55,7 +55,7 @@ pub(super) async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
             }
         }
     }
-    let listed = client.tenants().list_tenants(pb::ListTenantsRequest::default()).await?;
+    let listed = client.hosting().list_tenants(pb::ListTenantsRequest::default()).await?;
     let pb::ListTenantsResponse { mut tenants, warnings } = listed.into_inner();
     warnings.iter().for_each(|warning| out::note(&format!("WARNING: {warning}")));
     tenants.retain(|of| names.is_empty() || names.iter().any(|name| of.name.starts_with(name)));
@@ -93,7 +93,7 @@ pub(super) async fn usage(
     format: Option<&str>,
 ) -> CliResult<()> {
     let request = pb::ListTenantsRequest { names };
-    let response = client.tenants().get_tenant_usage(request).await?.into_inner();
+    let response = client.hosting().get_tenant_usage(request).await?.into_inner();
     response.warnings.iter().for_each(|warning| out::note(warning));
     let seconds = |nanos: u64| Value::from((nanos / 1_000_000) as f64 / 1000.0);
     let rows = response.tenants.iter().map(|tenant| {

@@ -14,20 +14,19 @@ pub(super) async fn run(client: &Client, verb: TenantTemplate) -> CliResult<()> 
         TenantTemplate::Update { name, unset, settings } => (name, settings, true, unset),
         TenantTemplate::Ls(args) => return ls(client, args.format.as_deref()).await,
         TenantTemplate::Rm(names) => {
-            let remove = async |name| {
-                client.tenant_templates().remove_tenant_template(pb::ByName { name }).await
-            };
+            let remove =
+                async |name| client.hosting().remove_tenant_template(pb::ByName { name }).await;
             return out::for_each_name(&names.names, remove).await;
         }
     };
     let settings = resolve(settings, "".as_ref())?;
     let request = pb::PutTenantTemplateRequest { name, settings, update, unset };
-    out::line(&client.tenant_templates().put_tenant_template(request).await?.into_inner().name)
+    out::line(&client.hosting().put_tenant_template(request).await?.into_inner().name)
 }
 
 async fn ls(client: &Client, format: Option<&str>) -> CliResult<()> {
     let request = pb::ListTenantTemplatesRequest {};
-    let listed = client.tenant_templates().list_tenant_templates(request).await?.into_inner();
+    let listed = client.hosting().list_tenant_templates(request).await?.into_inner();
     let rows = listed.templates.into_iter().map(|it| {
         row([("Name", it.name.into()), ("Settings", settings_text(&it.settings).into())])
     });

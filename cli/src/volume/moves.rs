@@ -24,11 +24,11 @@ pub(super) async fn run(client: &Client, args: VolumeMove) -> CliResult<()> {
     (request.volume, request.to) = (name.clone(), node.clone());
     (request.from, request.replace) = (args.from, args.replace);
     if args.cancel {
-        client.volume_moves().cancel_volume_move(request).await?;
+        client.backups().cancel_volume_move(request).await?;
         return out::line(&format!("Cancelled the move of volume {name}."));
     }
     let before = if args.detach { BTreeSet::new() } else { copies(client).await };
-    let begun = client.volume_moves().move_volume(request).await?.into_inner();
+    let begun = client.backups().move_volume(request).await?.into_inner();
     let is_in_place = begun.to.as_ref() == Some(&begun.from);
     if args.detach {
         return out::line(&name);
@@ -68,7 +68,7 @@ async fn wait(
 ) -> CliResult<pb::VolumeMoveList> {
     let (mut shown, mut heard) = (String::new(), Instant::now());
     loop {
-        match client.volume_moves().list_volume_moves(pb::ListVolumeMovesRequest::default()).await {
+        match client.backups().list_volume_moves(pb::ListVolumeMovesRequest::default()).await {
             Ok(list) => {
                 let list = list.into_inner();
                 let mut moves = list.moves.iter();
@@ -126,14 +126,12 @@ pub(super) async fn statuses(client: &Client) -> CliResult<BTreeMap<(String, Str
 
 /// Empty for a credential of one stack.
 async fn list(client: &Client) -> CliResult<pb::VolumeMoveList> {
-    empty_if_denied(
-        client.volume_moves().list_volume_moves(pb::ListVolumeMovesRequest::default()).await,
-    )
+    empty_if_denied(client.backups().list_volume_moves(pb::ListVolumeMovesRequest::default()).await)
 }
 
 async fn earlier(client: &Client) -> CliResult<Vec<pb::EarlierCopy>> {
     let request = pb::ListEarlierCopiesRequest::default();
-    Ok(empty_if_denied(client.volume_moves().list_earlier_copies(request).await)?.copies)
+    Ok(empty_if_denied(client.backups().list_earlier_copies(request).await)?.copies)
 }
 
 fn hostname<'a>(list: &'a pb::VolumeMoveList, node: &'a str) -> &'a str {

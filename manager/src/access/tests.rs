@@ -40,12 +40,17 @@ fn node(id: u128, role: NodeRole, cluster: u128) -> Caller {
     Caller::Node(Peer { node: Id::from_u128(id), cluster: Id::from_u128(cluster), role })
 }
 
+/// The path of a method, in the package that has its service.
+fn path_of(service: &str, method: &str) -> String {
+    skep_wire::path_of(&format!("{service}/{method}")).unwrap().to_owned()
+}
+
 /// Every method of every service that managers serve, from the protobuf descriptors.
 fn calls() -> Vec<(&'static str, &'static str)> {
     let files =
         std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../api/wire/proto")).unwrap();
     let read = files.map(|file| &*std::fs::read_to_string(file.unwrap().path()).unwrap().leak());
-    let protos = read.filter(|proto| proto.contains("package skep.v1;"));
+    let protos = read.filter(|proto| proto.contains("package skep.v"));
     let mut calls = Vec::new();
     for proto in protos {
         let mut service = "";
@@ -73,48 +78,17 @@ fn each_method_admits_exactly_its_callers() {
         let expected: &[CallerClass] = match (service, method) {
             ("Ca", "GetRoot") => &[User, Manager, Worker, Anonymous],
             ("Ca", "Issue") => &[Manager, Worker, Anonymous],
-            ("Control" | "Stacks" | "Logs", _) => &[User, Manager],
-            ("ArchivePaths" | "Archives" | "LocalTasks" | "NodeControl", _) => &[User],
-            ("Dispatcher" | "LogBroker", _) | ("Blobs", "Get") => &[Manager, Worker],
-            ("NodeReports" | "RequestReports" | "VolumeRemovals", _) => &[Manager, Worker],
-            ("Loans", "SpendRequest") => &[Manager, Worker],
-            ("Loans", _) => &[User],
-            ("Stores" | "Tenants", _) => &[User],
-            ("Invitations", "PreviewInvitation" | "AcceptInvitation") => &[User, Anonymous],
-            ("Problems", "ReportFaults") | ("Projects", "ReportWrittenFiles") => &[Manager, Worker],
-            ("Problems" | "Projects" | "Revisions", _) => &[User],
-            ("Invitations" | "SharedImages" | "StackExpiries" | "TenantTemplates", _) => &[User],
-            ("Transfers", "GetLoaded") => &[Manager],
-            ("Transfers", _) => &[Manager, Worker],
-            ("Calendar" | "Certificates", _) => &[User],
-            ("WebUi", _) => &[User],
-            ("StoreBroker", _) => &[Manager, Worker],
-            ("ManagerClock" | "Raft" | "RaftMembership", _) | ("Blobs", "Hold") => &[Manager],
-            ("Enrolment", _) | ("Readmission", "ReadmitNode") => &[User],
+            ("Control" | "Logs", _) => &[User, Manager],
+            ("Hosting", "PreviewInvitation" | "AcceptInvitation") => &[User, Anonymous],
+            ("Backups" | "Hosting" | "Operations" | "Stacks" | "Stores" | "Tasks", _) => &[User],
+            ("LocalNode" | "LocalTasks" | "NodeControl" | "Rebuild", _) => &[User],
+            ("Peers" | "Raft" | "RaftMembership", _) | ("Transfers", "GetLoaded") => &[Manager],
+            ("Broker" | "Dispatcher" | "Relay" | "Transfers", _) => &[Manager, Worker],
             ("Readmission", "Reissue") => &[Anonymous],
-            ("LocalStores" | "StoreCatalog" | "StoreData" | "StoreReplication", _) => &[User],
-            ("StoreGroupReports" | "StoreReports", _) => &[Manager, Worker],
-            ("Backups" | "Rebuild", _) | ("BackupCoverage", "FollowBackup") => &[User],
-            ("BackupLineage", "DeclareOrigin" | "ReportFlaws") => &[Manager, Worker],
-            ("BackupCoverage", "TuneBackups") | ("BackupLineage", _) => &[User],
-            ("BackupBroker" | "BackupCoverage", _) => &[Manager, Worker],
-            ("Restores", _) => &[User],
-            ("BackupPeers", _) => &[Manager],
-            ("RetainedLogs", "HoldLogs") => &[Manager, Worker],
-            ("RetainedLogs" | "Profiles", _) => &[User],
-            ("Commands", "AttachCommand") => &[Manager, Worker],
-            ("Commands" | "TaskStreams", _) => &[User],
-            ("Schedules", "ReportRuns") => &[Manager, Worker],
-            ("Targets", "ReportCronOutcomes" | "ReportReadiness" | "ReportResuming") => {
-                &[Manager, Worker]
-            }
-            ("Targets" | "VolumeMoves", _) => &[User],
-            ("Relay", _) => &[Manager, Worker],
-            ("Rollouts" | "RouteRetention" | "Routes" | "Sources", _) => &[User],
             other => panic!("nobody said who may call {other:?}"),
         };
         for (classes, caller) in callers {
-            let path = format!("/skep.v1.{service}/{method}");
+            let path = path_of(service, method);
             let answer = authorize(&view, NOW, caller, &path);
             assert_eq!(
                 answer.is_ok(),
@@ -123,12 +97,12 @@ fn each_method_admits_exactly_its_callers() {
             );
         }
     }
-    assert!(authorize(&view, NOW, Caller::Local, "/skep.v1.Unheard/Of").is_err());
+    assert!(authorize(&view, NOW, Caller::Local, "/skep.v2.Unheard/Of").is_err());
 }
 
 #[test]
 fn the_role_table_lists_only_existing_methods() {
-    let calls: Vec<_> = calls().iter().map(|(s, m)| format!("/skep.v1.{s}/{m}")).collect();
+    let calls: Vec<_> = calls().iter().map(|(s, m)| path_of(s, m)).collect();
     for (_, _, service, methods) in USER_METHODS {
         for method in *methods {
             assert!(calls.contains(&format!("{service}{method}")), "{service}{method}");
@@ -150,7 +124,7 @@ fn a_provisioner_calls_only_the_methods_for_tenants() {
     let view = with(vec![Object::Access(access)]);
     let mut allowed = calls();
     allowed.retain(|(service, method)| {
-        authorize(&view, NOW, caller, &format!("/skep.v1.{service}/{method}")).is_ok()
+        authorize(&view, NOW, caller, &path_of(service, method)).is_ok()
     });
     let mut methods = Vec::from_iter(allowed.into_iter().map(|(_, method)| method));
     methods.sort_unstable();
@@ -172,22 +146,22 @@ fn a_token_is_valid_until_it_expires_or_is_revoked() {
         let caller = Caller::User(proof_of(token));
         authorize(&view, Time::from_secs(seconds), caller, path).map_err(|error| error.message)
     };
-    assert_eq!(ask(b"a token", 99, "/skep.v1.Control/DeployStack"), Ok(()));
+    assert_eq!(ask(b"a token", 99, "/skep.v2.Control/DeployStack"), Ok(()));
     for (token, seconds, path, why) in [
-        (&b"a token"[..], 100, "/skep.v1.Control/GetNode", "the credential ann has expired"),
+        (&b"a token"[..], 100, "/skep.v2.Control/GetNode", "the credential ann has expired"),
         (
             b"another",
             99,
-            "/skep.v1.Control/GetNode",
+            "/skep.v2.Control/GetNode",
             "the token or certificate is unknown or was revoked",
         ),
         (
             b"a token",
             99,
-            "/skep.v1.Control/UpdateNode",
-            "/skep.v1.Control/UpdateNode requires the role admin, but this credential has operator",
+            "/skep.v2.Control/UpdateNode",
+            "/skep.v2.Control/UpdateNode requires the role admin, but this credential has operator",
         ),
-        (b"a token", 99, "/skep.v1.Raft/Append", "/skep.v1.Raft/Append is available only to nodes"),
+        (b"a token", 99, "/skep.v2.Raft/Append", "/skep.v2.Raft/Append is available only to nodes"),
     ] {
         assert_eq!(ask(token, seconds, path), Err(format!("Permission denied: {why}")));
     }
@@ -215,13 +189,13 @@ fn a_demoted_node_cannot_call_as_a_manager() {
     assert_eq!(expect_manager(&view, manager(11)), Ok(()));
     let error = expect_manager(&view, manager(12)).expect_err("refused");
     assert!(error.message.ends_with("is no longer a manager"), "{error}");
-    assert!(is_managers("/skep.v1.Control/X") && !is_managers("/skep.v1.Dispatcher/X"));
+    assert!(is_managers("/skep.v2.Control/X") && !is_managers("/skep.v2.Dispatcher/X"));
 }
 
 #[test]
 fn the_refusals_say_why() {
     let view = view();
-    let control = "/skep.v1.Control/ListNodes";
+    let control = "/skep.v2.Control/ListNodes";
     for (caller, path, why) in [
         (
             node(12, NodeRole::Worker, CLUSTER),
@@ -236,7 +210,7 @@ fn the_refusals_say_why() {
         ),
         (
             node(REMOVED, NodeRole::Worker, CLUSTER),
-            "/skep.v1.Dispatcher/Session",
+            "/skep.v2.Dispatcher/Session",
             "Permission denied: node 000000000000000000000000d was removed from swarm",
         ),
         (Caller::Stranger, control, "Permission denied: unauthorized peer: no node certificate"),

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use skep_api::{Error, ErrorKind, Node, Result};
 use skep_backup::{Location, Target};
 use skep_manager_core::backup::BackupSettings;
-use skep_wire::pb::backup_peers_client::BackupPeersClient;
+use skep_wire::pb::peers_client::PeersClient;
 use skep_wire::{from_status, pb};
 use tonic::Request;
 
@@ -23,9 +23,8 @@ const CHECK_TIME_MAX: Duration = Duration::from_secs(5);
 /// Serves the leader.
 pub(crate) struct Peers;
 
-#[skep_async_impl::async_impl]
-impl pb::backup_peers_server::BackupPeers for Peers {
-    async fn check_backup_directory(
+impl Peers {
+    pub(crate) async fn check_backup_directory(
         &self,
         request: Request<pb::CheckBackupDirectoryRequest>,
     ) -> RpcResult<pb::CheckBackupDirectoryResponse> {
@@ -49,18 +48,14 @@ pub(crate) async fn check_managers(group: &Arc<Group>, settings: &BackupSettings
     let mut checks = Vec::new();
     for node in view.nodes().filter(|node| node.id != group.member.node) {
         if let Some(seat) = &node.seat {
-            checks.push(check(
-                BackupPeersClient::new(group.member.links.to(&seat.addr)),
-                node,
-                settings,
-            ));
+            checks.push(check(PeersClient::new(group.member.links.to(&seat.addr)), node, settings));
         }
     }
     join_all(checks).await.into_iter().flatten().collect()
 }
 
 async fn check(
-    mut peer: BackupPeersClient<tonic::transport::Channel>,
+    mut peer: PeersClient<tonic::transport::Channel>,
     node: &Node,
     settings: &BackupSettings,
 ) -> Option<Error> {

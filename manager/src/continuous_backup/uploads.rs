@@ -98,14 +98,11 @@ fn large_slots(count: usize) -> LargeSlots {
     [(); 2].map(|()| Arc::new(Semaphore::new(count)))
 }
 
-#[skep_async_impl::async_impl]
-impl pb::backup_broker_server::BackupBroker for Backups {
-    type UploadBackupStream = Messages<pb::BackupUploaded>;
-
-    async fn upload_backup(
+impl Backups {
+    pub(crate) async fn upload_backup(
         &self,
         request: Request<Streaming<pb::BackupUpload>>,
-    ) -> RpcResult<Self::UploadBackupStream> {
+    ) -> RpcResult<Messages<pb::BackupUploaded>> {
         let node = node(&request).map_err(|error| to_status(&error))?;
         let undo =
             skep_wire::records_of(request.metadata()).and_then(|it| it.get::<SaveReplaced>());
@@ -124,7 +121,7 @@ impl pb::backup_broker_server::BackupBroker for Backups {
         answer(Ok(stream::iter([Ok(response)]).chain(stream::once(stored)).boxed()))
     }
 
-    async fn report_backups(
+    pub(crate) async fn report_backups(
         &self,
         request: Request<pb::BackupReport>,
     ) -> RpcResult<pb::BackupOrders> {

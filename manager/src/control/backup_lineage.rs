@@ -11,18 +11,6 @@ use crate::continuous_backup::disabled;
 use crate::response::{RpcResult, answer};
 
 impl BackupService {
-    /// Adds the leader's services for backups.
-    pub(crate) fn add_to(self, routes: Routes) -> Routes {
-        routes
-            .add_service(pb::backup_lineage_server::BackupLineageServer::new(self.clone()))
-            .add_service(pb::backup_coverage_server::BackupCoverageServer::new(self.clone()))
-            .add_service(pb::backup_broker_server::BackupBrokerServer::new(self.backups.clone()))
-            .add_service(pb::volume_moves_server::VolumeMovesServer::new(self.clone()))
-            .add_service(pb::volume_removals_server::VolumeRemovalsServer::new(self.clone()))
-            .add_service(self.restores_server())
-            .add_service(pb::backups_server::BackupsServer::new(self))
-    }
-
     /// The first call flushes the stores, unless there is nothing to save.
     async fn save(&self, request: pb::SaveDataRequest) -> Result<pb::SaveProgress> {
         let view = self.control.view();
@@ -41,9 +29,8 @@ impl BackupService {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::backup_lineage_server::BackupLineage for BackupService {
-    async fn declare_origin(
+impl BackupService {
+    pub(crate) async fn declare_origin(
         &self,
         request: Request<pb::OriginDeclaration>,
     ) -> RpcResult<pb::OriginVerdict> {
@@ -52,7 +39,7 @@ impl pb::backup_lineage_server::BackupLineage for BackupService {
         answer(verdict)
     }
 
-    async fn report_flaws(
+    pub(crate) async fn report_flaws(
         &self,
         request: Request<pb::VolumeFlaws>,
     ) -> RpcResult<pb::ReportFlawsResponse> {
@@ -61,7 +48,7 @@ impl pb::backup_lineage_server::BackupLineage for BackupService {
         answer(noted.map(|()| pb::ReportFlawsResponse::default()))
     }
 
-    async fn save_data(
+    pub(crate) async fn save_data(
         &self,
         request: Request<pb::SaveDataRequest>,
     ) -> RpcResult<pb::SaveProgress> {
@@ -69,7 +56,7 @@ impl pb::backup_lineage_server::BackupLineage for BackupService {
         answer(Box::pin(this.save(request.into_inner())).await)
     }
 
-    async fn get_lineage(
+    pub(crate) async fn get_lineage(
         &self,
         request: Request<pb::GetLineageRequest>,
     ) -> RpcResult<pb::LineageStatus> {
@@ -77,7 +64,7 @@ impl pb::backup_lineage_server::BackupLineage for BackupService {
         answer(Ok(this.backups.lineage()))
     }
 
-    async fn accept_branch(
+    pub(crate) async fn accept_branch(
         &self,
         request: Request<pb::AcceptBranchRequest>,
     ) -> RpcResult<pb::AcceptBranchResponse> {
@@ -86,7 +73,7 @@ impl pb::backup_lineage_server::BackupLineage for BackupService {
         answer(accepted.map(|()| pb::AcceptBranchResponse::default()))
     }
 
-    async fn record_proofs(
+    pub(crate) async fn record_proofs(
         &self,
         request: Request<pb::RecordProofsRequest>,
     ) -> RpcResult<pb::RecordProofsResponse> {

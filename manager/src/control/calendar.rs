@@ -9,9 +9,8 @@ use super::{Control, Inner};
 use crate::response::{RpcResult, answer};
 use crate::timekeeper;
 
-#[skep_async_impl::async_impl]
-impl pb::calendar_server::Calendar for Control {
-    async fn accept_time(
+impl Control {
+    pub(crate) async fn accept_time(
         &self,
         request: Request<pb::AcceptTimeRequest>,
     ) -> RpcResult<pb::AcceptTimeResponse> {

@@ -9,13 +9,15 @@ use super::Control;
 use crate::certificates::{local_ca, now};
 use crate::response::{RpcResult, answer};
 
-#[skep_async_impl::async_impl]
-impl pb::certificates_server::Certificates for Control {
-    async fn get_local_ca(&self, _: Request<pb::GetLocalCaRequest>) -> RpcResult<pb::LocalCa> {
+impl Control {
+    pub(crate) async fn get_local_ca(
+        &self,
+        _: Request<pb::GetLocalCaRequest>,
+    ) -> RpcResult<pb::LocalCa> {
         answer(local_ca(&self.0.group).await.map(|ca| pb::LocalCa { pem: ca.certificate }))
     }
 
-    async fn renew_certificate(
+    pub(crate) async fn renew_certificate(
         &self,
         request: Request<pb::RenewCertificateRequest>,
     ) -> RpcResult<pb::RenewCertificateResponse> {

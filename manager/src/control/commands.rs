@@ -12,7 +12,6 @@ use skep_api::{Error, ErrorKind, Id, Node, Result, Service};
 use skep_manager_core::{
     Change, CommandJob, CommandRequest, Key, View, admit_command, is_command_job,
 };
-use skep_wire::pb::commands_server::{Commands, CommandsServer};
 use skep_wire::{pb, to_status};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
@@ -52,15 +51,11 @@ pub(super) struct Call<In, Out> {
 type UserCall = Call<pb::CommandInput, pb::CommandOutput>;
 type NodeCall = Call<pb::CommandOutput, pb::CommandInput>;
 
-#[skep_async_impl::async_impl]
-impl Commands for Control {
-    type RunCommandStream = Messages<pb::CommandOutput>;
-    type AttachCommandStream = Messages<pb::CommandInput>;
-
-    async fn run_command(
+impl Control {
+    pub(crate) async fn run_command(
         &self,
         request: Request<Streaming<pb::CommandInput>>,
-    ) -> RpcResult<Self::RunCommandStream> {
+    ) -> RpcResult<Messages<pb::CommandOutput>> {
         let (_, caller, mut from) = request.into_parts();
         let pb::CommandInput { start, data, .. } = first(&mut from).await?;
         let invoke = data.map(String::from_utf8).transpose();
@@ -76,21 +71,15 @@ impl Commands for Control {
         answer(creation.map(|()| messages))
     }
 
-    async fn attach_command(
+    pub(crate) async fn attach_command(
         &self,
         request: Request<Streaming<pb::CommandOutput>>,
-    ) -> RpcResult<Self::AttachCommandStream> {
+    ) -> RpcResult<Messages<pb::CommandInput>> {
         let node = crate::logs::node(&request).map_err(|error| to_status(&error))?;
         let mut from = request.into_inner();
         let task = first(&mut from).await?.id;
         let (call, messages) = Call::new(from);
         answer(self.0.commands.attach(&self.view(), node, &task, call).map(|()| messages))
-    }
-}
-
-impl Control {
-    pub(crate) fn commands_server(&self) -> CommandsServer<Self> {
-        CommandsServer::new(self.clone())
     }
 }
 

@@ -299,12 +299,8 @@ impl BackupService {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::backups_server::Backups for BackupService {
-    type ListBackupObjectsStream = Messages<pb::BackupObjectNames>;
-    type ReadBackupObjectStream = Messages<pb::BackupObjectChunk>;
-
-    async fn enable_backups(
+impl BackupService {
+    pub(crate) async fn enable_backups(
         &self,
         request: Request<pb::EnableBackupsRequest>,
     ) -> RpcResult<pb::BackupStatus> {
@@ -312,7 +308,7 @@ impl pb::backups_server::Backups for BackupService {
         answer(Box::pin(this.enable(request.into_inner())).await)
     }
 
-    async fn disable_backups(
+    pub(crate) async fn disable_backups(
         &self,
         request: Request<pb::DisableBackupsRequest>,
     ) -> RpcResult<pb::BackupStatus> {
@@ -323,7 +319,7 @@ impl pb::backups_server::Backups for BackupService {
         answer(this.update(|settings| settings.enabled = false).await)
     }
 
-    async fn request_backup(
+    pub(crate) async fn request_backup(
         &self,
         request: Request<pb::RequestBackupRequest>,
     ) -> RpcResult<pb::BackupStatus> {
@@ -331,7 +327,7 @@ impl pb::backups_server::Backups for BackupService {
         answer(this.request().await)
     }
 
-    async fn retire_original(
+    pub(crate) async fn retire_original(
         &self,
         request: Request<pb::RetireOriginalRequest>,
     ) -> RpcResult<pb::BackupStatus> {
@@ -346,7 +342,7 @@ impl pb::backups_server::Backups for BackupService {
         answer(this.update(|settings| settings.original_retired = true).await)
     }
 
-    async fn get_backup_status(
+    pub(crate) async fn get_backup_status(
         &self,
         request: Request<pb::GetBackupStatusRequest>,
     ) -> RpcResult<pb::BackupStatus> {
@@ -357,10 +353,10 @@ impl pb::backups_server::Backups for BackupService {
         }))
     }
 
-    async fn list_backup_objects(
+    pub(crate) async fn list_backup_objects(
         &self,
         request: Request<pb::BackupObjectName>,
-    ) -> RpcResult<Self::ListBackupObjectsStream> {
+    ) -> RpcResult<Messages<pb::BackupObjectNames>> {
         let prefix = request.into_inner().name;
         let target = self.target_for(&prefix).await.map_err(|error| to_status(&error))?;
         let names = target.list(&prefix).await.map_err(|error| to_status(&error))?;
@@ -370,10 +366,10 @@ impl pb::backups_server::Backups for BackupService {
         answer(Ok(stream::iter(pages).map(Ok).boxed()))
     }
 
-    async fn read_backup_object(
+    pub(crate) async fn read_backup_object(
         &self,
         request: Request<pb::BackupObjectName>,
-    ) -> RpcResult<Self::ReadBackupObjectStream> {
+    ) -> RpcResult<Messages<pb::BackupObjectChunk>> {
         let name = request.into_inner().name;
         let target = self.target_for(&name).await.map_err(|error| to_status(&error))?;
         let pieces = target.read(&name).await.map_err(|error| to_status(&error))?;
@@ -385,7 +381,7 @@ impl pb::backups_server::Backups for BackupService {
         answer(Ok(chunks.try_flatten().boxed()))
     }
 
-    async fn advance_rebuild(
+    pub(crate) async fn advance_rebuild(
         &self,
         request: Request<pb::AdvanceRebuildRequest>,
     ) -> RpcResult<pb::RebuildStatus> {
@@ -393,7 +389,7 @@ impl pb::backups_server::Backups for BackupService {
         answer(this.advance(request.into_inner()).await)
     }
 
-    async fn restore_volume(
+    pub(crate) async fn restore_volume(
         &self,
         request: Request<Streaming<pb::RestoreVolumeRequest>>,
     ) -> RpcResult<pb::RestoreVolumeResponse> {
@@ -415,9 +411,8 @@ impl pb::backups_server::Backups for BackupService {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::backup_coverage_server::BackupCoverage for BackupService {
-    async fn follow_backup(
+impl BackupService {
+    pub(crate) async fn follow_backup(
         &self,
         request: Request<pb::FollowBackupRequest>,
     ) -> RpcResult<pb::BackupStatus> {
@@ -428,7 +423,7 @@ impl pb::backup_coverage_server::BackupCoverage for BackupService {
         })
     }
 
-    async fn tune_backups(
+    pub(crate) async fn tune_backups(
         &self,
         request: Request<pb::BackupTuning>,
     ) -> RpcResult<pb::BackupTuning> {
@@ -436,7 +431,7 @@ impl pb::backup_coverage_server::BackupCoverage for BackupService {
         answer(this.tune(request.into_inner()).await)
     }
 
-    async fn compare_volume(
+    pub(crate) async fn compare_volume(
         &self,
         request: Request<pb::VolumeContent>,
     ) -> RpcResult<pb::VolumeComparison> {
@@ -445,7 +440,7 @@ impl pb::backup_coverage_server::BackupCoverage for BackupService {
         answer(compared.map(|unchanged| pb::VolumeComparison { unchanged }))
     }
 
-    async fn report_coverage(
+    pub(crate) async fn report_coverage(
         &self,
         request: Request<pb::CoverageReport>,
     ) -> RpcResult<pb::CoverageOrders> {

@@ -50,9 +50,8 @@ impl Control {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::enrolment_server::Enrolment for Control {
-    async fn create_named_token(
+impl Control {
+    pub(crate) async fn create_named_token(
         &self,
         request: Request<pb::CreateNamedTokenRequest>,
     ) -> RpcResult<pb::NamedTokenText> {
@@ -60,7 +59,7 @@ impl pb::enrolment_server::Enrolment for Control {
         answer(control.write_token(request.into_inner()).await)
     }
 
-    async fn list_named_tokens(
+    pub(crate) async fn list_named_tokens(
         &self,
         request: Request<pb::ListNamedTokensRequest>,
     ) -> RpcResult<pb::ListNamedTokensResponse> {
@@ -78,7 +77,7 @@ impl pb::enrolment_server::Enrolment for Control {
         answer(Ok(pb::ListNamedTokensResponse { tokens }))
     }
 
-    async fn remove_named_token(
+    pub(crate) async fn remove_named_token(
         &self,
         request: Request<pb::ByName>,
     ) -> RpcResult<pb::EnrolmentChanged> {
@@ -86,7 +85,7 @@ impl pb::enrolment_server::Enrolment for Control {
             .await
     }
 
-    async fn list_joins(
+    pub(crate) async fn list_joins(
         &self,
         request: Request<pb::ListJoinsRequest>,
     ) -> RpcResult<pb::ListJoinsResponse> {
@@ -106,11 +105,17 @@ impl pb::enrolment_server::Enrolment for Control {
         answer(Ok(pb::ListJoinsResponse { joins }))
     }
 
-    async fn approve_join(&self, request: Request<pb::ByName>) -> RpcResult<pb::EnrolmentChanged> {
+    pub(crate) async fn approve_join(
+        &self,
+        request: Request<pb::ByName>,
+    ) -> RpcResult<pb::EnrolmentChanged> {
         self.change_enrolment(request, "ApproveJoin", approve_join).await
     }
 
-    async fn reject_join(&self, request: Request<pb::ByName>) -> RpcResult<pb::EnrolmentChanged> {
+    pub(crate) async fn reject_join(
+        &self,
+        request: Request<pb::ByName>,
+    ) -> RpcResult<pb::EnrolmentChanged> {
         self.change_enrolment(request, "RejectJoin", |view, name, _| reject_join(view, name)).await
     }
 }

@@ -70,8 +70,11 @@ use tonic::Request;
 
 pub(crate) use self::authorized::Called;
 pub(crate) use self::continuous_backup::BackupService;
+pub(crate) use self::hosting::LoanService;
 pub use self::image::{CompiledImage, ResolveImage, ResolvedImage};
+pub(crate) use self::problems::ProblemService;
 pub(crate) use self::stores::StoreService;
+pub(crate) use self::task_streams::TaskStreamService;
 pub(crate) use self::tenants::TenantService;
 use crate::ca::{self, UNLOCK_KEY_LEN};
 use crate::raft::Group;

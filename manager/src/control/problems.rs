@@ -22,22 +22,12 @@ const SIGNING_KEY_LEN: usize = 32;
 
 /// Lists problems for every user, and serves webhooks to administrators.
 pub(crate) struct ProblemService {
-    control: Control,
-    notifier: Notifier,
+    pub(crate) control: Control,
+    pub(crate) notifier: Notifier,
 }
 
-impl Control {
-    pub(crate) fn problems_server(
-        &self,
-        notifier: Notifier,
-    ) -> pb::problems_server::ProblemsServer<ProblemService> {
-        pb::problems_server::ProblemsServer::new(ProblemService { control: self.clone(), notifier })
-    }
-}
-
-#[skep_async_impl::async_impl]
-impl pb::problems_server::Problems for ProblemService {
-    async fn list_problems(
+impl ProblemService {
+    pub(crate) async fn list_problems(
         &self,
         request: Request<pb::ListProblemsRequest>,
     ) -> RpcResult<pb::ListProblemsResponse> {
@@ -48,7 +38,7 @@ impl pb::problems_server::Problems for ProblemService {
         answer(Ok(response))
     }
 
-    async fn list_acknowledged_problems(
+    pub(crate) async fn list_acknowledged_problems(
         &self,
         request: Request<pb::ListProblemsRequest>,
     ) -> RpcResult<pb::ListAcknowledgedProblemsResponse> {
@@ -68,7 +58,7 @@ impl pb::problems_server::Problems for ProblemService {
         answer(Ok(response))
     }
 
-    async fn acknowledge_problem(
+    pub(crate) async fn acknowledge_problem(
         &self,
         request: Request<pb::AcknowledgeProblemRequest>,
     ) -> RpcResult<pb::AcknowledgeProblemResponse> {
@@ -84,7 +74,7 @@ impl pb::problems_server::Problems for ProblemService {
         answer(written.map(|()| pb::AcknowledgeProblemResponse::default()))
     }
 
-    async fn unacknowledge_problem(
+    pub(crate) async fn unacknowledge_problem(
         &self,
         request: Request<pb::ByName>,
     ) -> RpcResult<pb::AcknowledgeProblemResponse> {
@@ -97,7 +87,7 @@ impl pb::problems_server::Problems for ProblemService {
         answer(written.map(|()| pb::AcknowledgeProblemResponse::default()))
     }
 
-    async fn list_failing_services(
+    pub(crate) async fn list_failing_services(
         &self,
         request: Request<pb::ListProblemsRequest>,
     ) -> RpcResult<pb::ListFailingServicesResponse> {
@@ -110,14 +100,14 @@ impl pb::problems_server::Problems for ProblemService {
         answer(Ok(response))
     }
 
-    async fn report_faults(
+    pub(crate) async fn report_faults(
         &self,
         request: Request<pb::ReportFaultsRequest>,
     ) -> RpcResult<pb::ReportFaultsResponse> {
         answer(self.control.0.store_faults(request).await)
     }
 
-    async fn create_webhook(
+    pub(crate) async fn create_webhook(
         &self,
         request: Request<pb::CreateWebhookRequest>,
     ) -> RpcResult<pb::CreateWebhookResponse> {
@@ -126,7 +116,7 @@ impl pb::problems_server::Problems for ProblemService {
         answer(control.0.create_webhook(request.get_ref()).await)
     }
 
-    async fn list_webhooks(
+    pub(crate) async fn list_webhooks(
         &self,
         request: Request<pb::ListWebhooksRequest>,
     ) -> RpcResult<pb::ListWebhooksResponse> {
@@ -136,7 +126,10 @@ impl pb::problems_server::Problems for ProblemService {
         answer(Ok(response))
     }
 
-    async fn remove_webhook(&self, request: Request<pb::ByName>) -> RpcResult<pb::WebhookResponse> {
+    pub(crate) async fn remove_webhook(
+        &self,
+        request: Request<pb::ByName>,
+    ) -> RpcResult<pb::WebhookResponse> {
         let control =
             self.control.current_for_caller(request.extensions(), "RemoveWebhook").await?;
         let name = &request.get_ref().name;
@@ -144,7 +137,10 @@ impl pb::problems_server::Problems for ProblemService {
         answer(written.map(|()| pb::WebhookResponse::default()))
     }
 
-    async fn resume_webhook(&self, request: Request<pb::ByName>) -> RpcResult<pb::WebhookResponse> {
+    pub(crate) async fn resume_webhook(
+        &self,
+        request: Request<pb::ByName>,
+    ) -> RpcResult<pb::WebhookResponse> {
         let control =
             self.control.current_for_caller(request.extensions(), "ResumeWebhook").await?;
         let name = &request.get_ref().name;
@@ -152,7 +148,10 @@ impl pb::problems_server::Problems for ProblemService {
         answer(written.map(|()| pb::WebhookResponse::default()))
     }
 
-    async fn test_webhook(&self, request: Request<pb::ByName>) -> RpcResult<pb::WebhookResponse> {
+    pub(crate) async fn test_webhook(
+        &self,
+        request: Request<pb::ByName>,
+    ) -> RpcResult<pb::WebhookResponse> {
         let control = self.control.current_for_caller(request.extensions(), "TestWebhook").await?;
         let tested = control.0.test_webhook(&self.notifier, &request.get_ref().name).await;
         answer(tested.map(|()| pb::WebhookResponse::default()))

@@ -23,9 +23,8 @@ use crate::response::{RpcResult, answer};
 /// Precedes the message of the version that a revision restores.
 const RESTORED: &str = "Restored: ";
 
-#[skep_async_impl::async_impl]
-impl pb::projects_server::Projects for Control {
-    async fn list_visitors(
+impl Control {
+    pub(crate) async fn list_visitors(
         &self,
         request: Request<pb::ListVisitorsRequest>,
     ) -> RpcResult<pb::ListVisitorsResponse> {
@@ -33,7 +32,7 @@ impl pb::projects_server::Projects for Control {
         answer(Ok(control.0.list_visitors(&request.get_ref().invitation)))
     }
 
-    async fn get_project(
+    pub(crate) async fn get_project(
         &self,
         request: Request<pb::ProjectVersionName>,
     ) -> RpcResult<pb::Project> {
@@ -41,7 +40,7 @@ impl pb::projects_server::Projects for Control {
         answer(Box::pin(control.0.get_project(request.get_ref())).await)
     }
 
-    async fn list_lent_upstreams(
+    pub(crate) async fn list_lent_upstreams(
         &self,
         request: Request<pb::ByName>,
     ) -> RpcResult<pb::ListLentUpstreamsResponse> {
@@ -57,7 +56,7 @@ impl pb::projects_server::Projects for Control {
         }))
     }
 
-    async fn list_written_files(
+    pub(crate) async fn list_written_files(
         &self,
         request: Request<pb::ByName>,
     ) -> RpcResult<pb::WrittenFiles> {
@@ -70,7 +69,7 @@ impl pb::projects_server::Projects for Control {
         }))
     }
 
-    async fn report_written_files(
+    pub(crate) async fn report_written_files(
         &self,
         request: Request<pb::WrittenFiles>,
     ) -> RpcResult<pb::ReportWrittenFilesResponse> {
@@ -82,7 +81,7 @@ impl pb::projects_server::Projects for Control {
         }))
     }
 
-    async fn list_versions(
+    pub(crate) async fn list_versions(
         &self,
         request: Request<pb::ByName>,
     ) -> RpcResult<pb::ListVersionsResponse> {
@@ -90,7 +89,7 @@ impl pb::projects_server::Projects for Control {
         answer(control.0.list_versions(&request.get_ref().name))
     }
 
-    async fn restore_version(
+    pub(crate) async fn restore_version(
         &self,
         request: Request<pb::ProjectVersionName>,
     ) -> RpcResult<pb::SaveSourcesResponse> {
@@ -98,7 +97,7 @@ impl pb::projects_server::Projects for Control {
         answer(Box::pin(control.0.restore_version(request.get_ref())).await)
     }
 
-    async fn save_project(
+    pub(crate) async fn save_project(
         &self,
         request: Request<pb::SaveProjectRequest>,
     ) -> RpcResult<pb::SaveSourcesResponse> {
@@ -106,7 +105,7 @@ impl pb::projects_server::Projects for Control {
         answer(control.save(request.into_inner()).await)
     }
 
-    async fn share_project(
+    pub(crate) async fn share_project(
         &self,
         request: Request<pb::ShareProjectRequest>,
     ) -> RpcResult<pb::ShareProjectResponse> {
@@ -119,7 +118,7 @@ impl pb::projects_server::Projects for Control {
         answer(written.await)
     }
 
-    async fn get_shared_project(
+    pub(crate) async fn get_shared_project(
         &self,
         request: Request<pb::ByName>,
     ) -> RpcResult<pb::SharedProject> {

@@ -9,19 +9,8 @@ use super::Control;
 use crate::ca::{issue_to, readmission};
 use crate::response::{RpcResult, answer};
 
-/// Anyone can call this service. A certificate, a signing request and a signature take about 1 KB.
-const REQUEST_BYTES_MAX: usize = 16 << 10;
-
 impl Control {
-    pub(crate) fn readmission_server(&self) -> pb::readmission_server::ReadmissionServer<Self> {
-        pb::readmission_server::ReadmissionServer::new(self.clone())
-            .max_decoding_message_size(REQUEST_BYTES_MAX)
-    }
-}
-
-#[skep_async_impl::async_impl]
-impl pb::readmission_server::Readmission for Control {
-    async fn readmit_node(
+    pub(crate) async fn readmit_node(
         &self,
         request: Request<pb::ReadmitNodeRequest>,
     ) -> RpcResult<pb::ReadmitNodeResponse> {
@@ -35,7 +24,10 @@ impl pb::readmission_server::Readmission for Control {
         answer(written.await)
     }
 
-    async fn reissue(&self, request: Request<pb::ReissueRequest>) -> RpcResult<pb::IssueResponse> {
+    pub(crate) async fn reissue(
+        &self,
+        request: Request<pb::ReissueRequest>,
+    ) -> RpcResult<pb::IssueResponse> {
         let (group, request) = (&self.0.group, request.get_ref());
         let issued = async {
             let (view, now) = (group.reader().view(), group.reader().expiry_time());

@@ -12,12 +12,6 @@ use super::write::stack_request;
 use crate::response::{RpcResult, answer};
 
 impl BackupService {
-    /// It accepts stacks as large as a deploy does.
-    pub(super) fn restores_server(&self) -> pb::restores_server::RestoresServer<Self> {
-        let server = pb::restores_server::RestoresServer::new(self.clone());
-        server.max_decoding_message_size(skep_wire::MESSAGE_BYTES_MAX)
-    }
-
     async fn stop_stack(&self, request: pb::RestoreStackRequest) -> Result<pb::RestoreStatus> {
         let (view, (deploy, data)) = (self.control.view(), contents(&request)?);
         let mut order = Order::default();
@@ -64,9 +58,8 @@ impl BackupService {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::restores_server::Restores for BackupService {
-    async fn get_restore(
+impl BackupService {
+    pub(crate) async fn get_restore(
         &self,
         request: Request<pb::GetRestoreRequest>,
     ) -> RpcResult<pb::RestoreStatus> {
@@ -74,7 +67,7 @@ impl pb::restores_server::Restores for BackupService {
         answer(status(&this.control.view(), &request.get_ref().stack, request.get_ref().attempt))
     }
 
-    async fn begin_restore(
+    pub(crate) async fn begin_restore(
         &self,
         request: Request<pb::RestoreStackRequest>,
     ) -> RpcResult<pb::RestoreStatus> {
@@ -82,7 +75,7 @@ impl pb::restores_server::Restores for BackupService {
         answer(Box::pin(this.stop_stack(request.into_inner())).await)
     }
 
-    async fn record_restore_save(
+    pub(crate) async fn record_restore_save(
         &self,
         request: Request<pb::RestoreAttempt>,
     ) -> RpcResult<pb::RestoreStatus> {
@@ -94,7 +87,7 @@ impl pb::restores_server::Restores for BackupService {
         answer(written.and_then(|()| status(&this.control.view(), &stack, attempt)))
     }
 
-    async fn cancel_restore(
+    pub(crate) async fn cancel_restore(
         &self,
         request: Request<pb::RestoreAttempt>,
     ) -> RpcResult<pb::RestoreStatus> {
@@ -105,7 +98,7 @@ impl pb::restores_server::Restores for BackupService {
         answer(written.and_then(|()| status(&this.control.view(), &stack, 0)))
     }
 
-    async fn finish_restore(
+    pub(crate) async fn finish_restore(
         &self,
         request: Request<pb::RestoreStackRequest>,
     ) -> RpcResult<pb::DeployStackResponse> {

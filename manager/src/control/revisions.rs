@@ -24,9 +24,8 @@ const VALUE_CHARS_MAX: usize = 300;
 /// The actions of a rollback, and its warnings.
 type Outcome = (Vec<Action>, Vec<String>);
 
-#[skep_async_impl::async_impl]
-impl pb::revisions_server::Revisions for Control {
-    async fn list_revisions(
+impl Control {
+    pub(crate) async fn list_revisions(
         &self,
         request: Request<pb::ByName>,
     ) -> RpcResult<pb::ListRevisionsResponse> {
@@ -37,7 +36,7 @@ impl pb::revisions_server::Revisions for Control {
         Ok(response)
     }
 
-    async fn restore_revision(
+    pub(crate) async fn restore_revision(
         &self,
         request: Request<pb::RestoreRevisionRequest>,
     ) -> RpcResult<pb::RestoreRevisionResponse> {
@@ -46,7 +45,7 @@ impl pb::revisions_server::Revisions for Control {
         this.respond(Box::pin(this.restore_revision(request.get_ref())).await.map(Response::new))
     }
 
-    async fn confirm_rollback(
+    pub(crate) async fn confirm_rollback(
         &self,
         request: Request<pb::ByName>,
     ) -> RpcResult<pb::ConfirmRollbackResponse> {
@@ -55,7 +54,7 @@ impl pb::revisions_server::Revisions for Control {
         answer(confirmed.map(|()| pb::ConfirmRollbackResponse::default()))
     }
 
-    async fn record_build(
+    pub(crate) async fn record_build(
         &self,
         request: Request<pb::RecordBuildRequest>,
     ) -> RpcResult<pb::RecordBuildResponse> {

@@ -12,14 +12,16 @@ use super::losses::effects;
 use super::{Control, Inner};
 use crate::response::{RpcResult, answer};
 
-#[skep_async_impl::async_impl]
-impl pb::rollouts_server::Rollouts for Control {
-    async fn get_rollout(&self, request: Request<pb::GetRolloutRequest>) -> RpcResult<pb::Rollout> {
+impl Control {
+    pub(crate) async fn get_rollout(
+        &self,
+        request: Request<pb::GetRolloutRequest>,
+    ) -> RpcResult<pb::Rollout> {
         let control = self.current_for_caller(request.extensions(), "GetRollout").await?;
         answer(control.0.rollout(&request.get_ref().service))
     }
 
-    async fn promote_rollout(
+    pub(crate) async fn promote_rollout(
         &self,
         request: Request<pb::PromoteRolloutRequest>,
     ) -> RpcResult<pb::Rollout> {
@@ -27,7 +29,7 @@ impl pb::rollouts_server::Rollouts for Control {
         answer(control.0.promote_rollout(request.into_inner()).await)
     }
 
-    async fn abort_rollout(
+    pub(crate) async fn abort_rollout(
         &self,
         request: Request<pb::AbortRolloutRequest>,
     ) -> RpcResult<pb::Rollout> {

@@ -12,14 +12,11 @@ use crate::response::{Messages, RpcResult, answer};
 /// The routes in one message: below gRPC's 4 MiB even if each has every error.
 const BATCH_MAX: usize = 250;
 
-#[skep_async_impl::async_impl]
-impl pb::routes_server::Routes for Control {
-    type ListRoutesStream = Messages<pb::ListRoutesResponse>;
-
-    async fn list_routes(
+impl Control {
+    pub(crate) async fn list_routes(
         &self,
         request: Request<pb::ListRoutesRequest>,
-    ) -> RpcResult<Self::ListRoutesStream> {
+    ) -> RpcResult<Messages<pb::ListRoutesResponse>> {
         self.0.group.read().await.map_err(|error| to_status(&error.into()))?;
         let caller = self
             .for_caller(request.extensions(), "ListRoutes")
@@ -34,14 +31,11 @@ impl pb::routes_server::Routes for Control {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::route_retention_server::RouteRetention for Control {
-    type ListRetainedRoutesStream = Messages<pb::RetainedRoute>;
-
-    async fn list_retained_routes(
+impl Control {
+    pub(crate) async fn list_retained_routes(
         &self,
         request: Request<pb::ListRoutesRequest>,
-    ) -> RpcResult<Self::ListRetainedRoutesStream> {
+    ) -> RpcResult<Messages<pb::RetainedRoute>> {
         let caller = self.current_for_caller(request.extensions(), "ListRetainedRoutes").await?;
         let (visible, view) = (caller.view(), self.0.group.reader().view());
         let retained = route_statuses(&view, &visible).into_iter().filter(|it| it.is_retained);

@@ -10,19 +10,8 @@ use tonic::{Request, Response};
 use super::{Control, Inner};
 use crate::response::{RpcResult, answer};
 
-/// Room for one record and its service's ID.
-const REQUEST_BYTES_MAX: usize = 16 << 10;
-
 impl Control {
-    pub(crate) fn schedules_server(&self) -> pb::schedules_server::SchedulesServer<Self> {
-        pb::schedules_server::SchedulesServer::new(self.clone())
-            .max_decoding_message_size(REQUEST_BYTES_MAX)
-    }
-}
-
-#[skep_async_impl::async_impl]
-impl pb::schedules_server::Schedules for Control {
-    async fn report_runs(
+    pub(crate) async fn report_runs(
         &self,
         request: Request<pb::ReportRunsRequest>,
     ) -> RpcResult<pb::ReportRunsResponse> {

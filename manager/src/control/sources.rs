@@ -26,9 +26,8 @@ const SAVE_BYTES_MIN: u64 = 1 << 20;
 /// An image that a service has or had, and the login for its registry.
 pub(super) type Code = (String, Option<SecretBytes>);
 
-#[skep_async_impl::async_impl]
-impl pb::sources_server::Sources for Control {
-    async fn get_sources(
+impl Control {
+    pub(crate) async fn get_sources(
         &self,
         request: Request<pb::GetSourcesRequest>,
     ) -> RpcResult<pb::ServiceSources> {
@@ -40,7 +39,7 @@ impl pb::sources_server::Sources for Control {
         answer(Box::pin(read).await)
     }
 
-    async fn save_sources(
+    pub(crate) async fn save_sources(
         &self,
         request: Request<pb::SaveSourcesRequest>,
     ) -> RpcResult<pb::SaveSourcesResponse> {

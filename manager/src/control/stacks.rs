@@ -11,9 +11,8 @@ use super::write::action;
 use super::{Control, Inner, list, pruned};
 use crate::response::RpcResult;
 
-#[skep_async_impl::async_impl]
-impl pb::stacks_server::Stacks for Control {
-    async fn list_pruned_services(
+impl Control {
+    pub(crate) async fn list_pruned_services(
         &self,
         request: Request<pb::ByName>,
     ) -> RpcResult<pb::ListPrunedServicesResponse> {
@@ -29,7 +28,7 @@ impl pb::stacks_server::Stacks for Control {
         self.dated(Ok(pb::ListPrunedServicesResponse { services: services.collect() }))
     }
 
-    async fn rollback_stack(
+    pub(crate) async fn rollback_stack(
         &self,
         request: Request<pb::RollbackStackRequest>,
     ) -> RpcResult<pb::DeployStackResponse> {

@@ -15,7 +15,6 @@ use skep_manager_core::replication::{
     LOST_GROUP, disk_condition, host_name, job_node, serving_node,
 };
 use skep_manager_core::{Removal, Retirement, StoreCopy, StoreName, View, sole_data_warnings};
-use skep_wire::pb::store_broker_server::StoreBrokerServer;
 use skep_wire::pb::store_job_reply::Reply;
 use skep_wire::{STORE_DATA_BYTES_MAX, pb, to_status};
 use tokio::sync::mpsc;
@@ -34,10 +33,6 @@ pub(crate) struct StoreService {
 }
 
 impl StoreService {
-    pub(crate) fn broker_server(self) -> StoreBrokerServer<Self> {
-        StoreBrokerServer::new(self).max_decoding_message_size(STORE_DATA_BYTES_MAX)
-    }
-
     async fn called(
         &self,
         caller: &http::Extensions,
@@ -134,11 +129,8 @@ impl StoreService {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::stores_server::Stores for StoreService {
-    type ExportStoreStream = Messages<pb::StoreChunk>;
-
-    async fn list_stores(
+impl StoreService {
+    pub(crate) async fn list_stores(
         &self,
         request: Request<pb::ListStoresRequest>,
     ) -> RpcResult<pb::ListStoresResponse> {
@@ -148,7 +140,10 @@ impl pb::stores_server::Stores for StoreService {
         answer(Ok(pb::ListStoresResponse { stores }))
     }
 
-    async fn inspect_store(&self, request: Request<pb::StoreByName>) -> RpcResult<pb::StoreInfo> {
+    pub(crate) async fn inspect_store(
+        &self,
+        request: Request<pb::StoreByName>,
+    ) -> RpcResult<pb::StoreInfo> {
         let this = self.called(request.extensions(), "InspectStore").await?;
         let (mut info, record) = this.find(&request.get_ref().name).map_err(|e| to_status(&e))?;
         match this.run(record, Job::Measure(record.id, this.grant(&info.stack))).await {
@@ -161,17 +156,17 @@ impl pb::stores_server::Stores for StoreService {
         answer(Ok(info))
     }
 
-    async fn export_store(
+    pub(crate) async fn export_store(
         &self,
         request: Request<pb::StoreByName>,
-    ) -> RpcResult<Self::ExportStoreStream> {
+    ) -> RpcResult<Messages<pb::StoreChunk>> {
         let this = self.called(request.extensions(), "ExportStore").await?;
         let (info, record) = this.find(&request.get_ref().name).map_err(|e| to_status(&e))?;
         let job = Job::Export(record.id, this.grant(&info.stack));
         answer(this.start(record, job).await.map(|job| chunks(job).boxed()))
     }
 
-    async fn import_store(
+    pub(crate) async fn import_store(
         &self,
         request: Request<Streaming<pb::ImportStoreRequest>>,
     ) -> RpcResult<pb::StoreInfo> {
@@ -179,7 +174,7 @@ impl pb::stores_server::Stores for StoreService {
         answer(self.called(&caller, "ImportStore").await?.import(upload).await)
     }
 
-    async fn remove_store(
+    pub(crate) async fn remove_store(
         &self,
         request: Request<pb::RemoveStoreRequest>,
     ) -> RpcResult<pb::StoreInfo> {
@@ -188,11 +183,8 @@ impl pb::stores_server::Stores for StoreService {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::store_broker_server::StoreBroker for StoreService {
-    type RunJobStream = Messages<pb::StoreChunk>;
-
-    async fn create_store(
+impl StoreService {
+    pub(crate) async fn create_store(
         &self,
         request: Request<pb::CreateStoreRequest>,
     ) -> RpcResult<pb::CreateStoreResponse> {
@@ -205,10 +197,10 @@ impl pb::store_broker_server::StoreBroker for StoreService {
         })
     }
 
-    async fn run_job(
+    pub(crate) async fn run_job(
         &self,
         request: Request<Streaming<pb::StoreJobReply>>,
-    ) -> RpcResult<Self::RunJobStream> {
+    ) -> RpcResult<Messages<pb::StoreChunk>> {
         let node = node(&request).map_err(|error| to_status(&error))?;
         let mut replies = Box::new(request.into_inner());
         let Some(Reply::Job(id)) = replies.message().await?.and_then(|first| first.reply) else {

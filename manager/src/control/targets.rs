@@ -14,21 +14,10 @@ use tonic::Request;
 use super::{Control, Inner};
 use crate::response::{RpcResult, answer};
 
-/// Room for the 10,000 task IDs that a node reports at most.
-const REQUEST_BYTES_MAX: usize = 512 << 10;
-
 type Admit = fn(&View, Id<Node>, Option<&str>) -> Result<PinOutcome>;
 
 impl Control {
-    pub(crate) fn targets_server(&self) -> pb::targets_server::TargetsServer<Self> {
-        pb::targets_server::TargetsServer::new(self.clone())
-            .max_decoding_message_size(REQUEST_BYTES_MAX)
-    }
-}
-
-#[skep_async_impl::async_impl]
-impl pb::targets_server::Targets for Control {
-    async fn list_targets(
+    pub(crate) async fn list_targets(
         &self,
         request: Request<pb::ListTargetsRequest>,
     ) -> RpcResult<pb::ListTargetsResponse> {
@@ -36,7 +25,7 @@ impl pb::targets_server::Targets for Control {
         answer(list(&control.view(), &request.get_ref().nodes))
     }
 
-    async fn pin_node(
+    pub(crate) async fn pin_node(
         &self,
         request: Request<pb::PinNodeRequest>,
     ) -> RpcResult<pb::PinNodeResponse> {
@@ -44,7 +33,7 @@ impl pb::targets_server::Targets for Control {
         answer(control.0.write_pins(request.get_ref(), admit_pin_node).await)
     }
 
-    async fn pin_node_to(
+    pub(crate) async fn pin_node_to(
         &self,
         request: Request<pb::PinNodeToRequest>,
     ) -> RpcResult<pb::PinNodeResponse> {
@@ -52,7 +41,7 @@ impl pb::targets_server::Targets for Control {
         answer(Box::pin(control.0.pin_to_revision(request.get_ref())).await)
     }
 
-    async fn unpin_node(
+    pub(crate) async fn unpin_node(
         &self,
         request: Request<pb::PinNodeRequest>,
     ) -> RpcResult<pb::PinNodeResponse> {
@@ -60,7 +49,7 @@ impl pb::targets_server::Targets for Control {
         answer(control.0.write_pins(request.get_ref(), admit_unpin_node).await)
     }
 
-    async fn update_now(
+    pub(crate) async fn update_now(
         &self,
         request: Request<pb::PinNodeRequest>,
     ) -> RpcResult<pb::PinNodeResponse> {
@@ -68,21 +57,21 @@ impl pb::targets_server::Targets for Control {
         answer(control.0.write_pins(request.get_ref(), admit_update_now).await)
     }
 
-    async fn report_readiness(
+    pub(crate) async fn report_readiness(
         &self,
         request: Request<pb::ReportReadinessRequest>,
     ) -> RpcResult<pb::ReportReadinessResponse> {
         answer(self.0.store_readiness(request).await)
     }
 
-    async fn report_resuming(
+    pub(crate) async fn report_resuming(
         &self,
         request: Request<pb::ReportResumingRequest>,
     ) -> RpcResult<pb::ReportResumingResponse> {
         answer(self.0.store_resuming(request).await)
     }
 
-    async fn report_cron_outcomes(
+    pub(crate) async fn report_cron_outcomes(
         &self,
         request: Request<pb::ReportCronOutcomesRequest>,
     ) -> RpcResult<pb::ReportCronOutcomesResponse> {

@@ -21,7 +21,6 @@ use skep_manager_core::{
     wake_for_stream,
 };
 use skep_wire::pb::store_job_reply::Reply;
-use skep_wire::pb::task_streams_server::{TaskStreams, TaskStreamsServer};
 use skep_wire::task_stream::INPUT_BYTES_MAX;
 use skep_wire::{coded_status, pb, to_status};
 use tokio::sync::mpsc;
@@ -43,7 +42,7 @@ type UserCall = Call<pb::TaskInput, pb::TaskOutput>;
 /// The open port forwards, by ID. Each belongs to an open call.
 pub(super) type Forwards = Arc<Mutex<BTreeMap<u64, Forward>>>;
 
-pub(crate) struct TaskStreamService(StoreService);
+pub(crate) struct TaskStreamService(pub(crate) StoreService);
 
 #[derive(Clone)]
 pub(super) struct Forward {
@@ -70,14 +69,11 @@ struct Opened {
 /// Lists a forward until it is dropped.
 struct Listing(Forwards, u64, StreamTarget);
 
-#[skep_async_impl::async_impl]
-impl TaskStreams for TaskStreamService {
-    type OpenTaskStreamStream = Messages<pb::TaskOutput>;
-
-    async fn open_task_stream(
+impl TaskStreamService {
+    pub(crate) async fn open_task_stream(
         &self,
         request: Request<Streaming<pb::TaskInput>>,
-    ) -> RpcResult<Self::OpenTaskStreamStream> {
+    ) -> RpcResult<Messages<pb::TaskOutput>> {
         let (_, caller, mut from) = request.into_parts();
         let start = first(&mut from).await?.start;
         let start = start.ok_or_else(|| Status::invalid_argument("the request has no target"))?;
@@ -91,13 +87,6 @@ impl TaskStreams for TaskStreamService {
             }
         }));
         Ok(Response::new(messages))
-    }
-}
-
-impl StoreService {
-    pub(crate) fn task_streams_server(self) -> TaskStreamsServer<TaskStreamService> {
-        let server = TaskStreamsServer::new(TaskStreamService(self));
-        server.max_decoding_message_size(2 * INPUT_BYTES_MAX)
     }
 }
 

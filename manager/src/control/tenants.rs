@@ -230,9 +230,8 @@ fn add_usage(tenant: &mut pb::Tenant, nodes: &[pb::NodeUsage], image_bytes: u64)
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::tenants_server::Tenants for TenantService {
-    async fn list_tenants(
+impl TenantService {
+    pub(crate) async fn list_tenants(
         &self,
         request: Request<pb::ListTenantsRequest>,
     ) -> RpcResult<pb::ListTenantsResponse> {
@@ -240,7 +239,7 @@ impl pb::tenants_server::Tenants for TenantService {
         answer(control.0.list_tenants(&request.get_ref().names))
     }
 
-    async fn get_tenant_usage(
+    pub(crate) async fn get_tenant_usage(
         &self,
         request: Request<pb::ListTenantsRequest>,
     ) -> RpcResult<pb::ListTenantsResponse> {
@@ -252,7 +251,7 @@ impl pb::tenants_server::Tenants for TenantService {
         answer(self.measure(&caller, &mut list).await.map(|()| list))
     }
 
-    async fn put_tenants(
+    pub(crate) async fn put_tenants(
         &self,
         request: Request<pb::PutTenantsRequest>,
     ) -> RpcResult<pb::PutTenantsResponse> {
@@ -260,12 +259,15 @@ impl pb::tenants_server::Tenants for TenantService {
         answer(control.0.put_tenants(request.into_inner()).await)
     }
 
-    async fn remove_tenant(&self, request: Request<pb::ByName>) -> RpcResult<pb::Removed> {
+    pub(crate) async fn remove_tenant(
+        &self,
+        request: Request<pb::ByName>,
+    ) -> RpcResult<pb::Removed> {
         let control = self.control.current_for_caller(request.extensions(), "RemoveTenant").await?;
         answer(control.0.remove_tenant(&request.get_ref().name).await)
     }
 
-    async fn update_tenant_defaults(
+    pub(crate) async fn update_tenant_defaults(
         &self,
         request: Request<pb::TenantSettings>,
     ) -> RpcResult<pb::TenantSettings> {

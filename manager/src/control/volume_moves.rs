@@ -10,9 +10,8 @@ use tonic::Request;
 use super::continuous_backup::BackupService;
 use crate::response::{RpcResult, answer};
 
-#[skep_async_impl::async_impl]
-impl pb::volume_moves_server::VolumeMoves for BackupService {
-    async fn move_volume(
+impl BackupService {
+    pub(crate) async fn move_volume(
         &self,
         request: Request<pb::MoveVolumeRequest>,
     ) -> RpcResult<pb::VolumeMoveStatus> {
@@ -26,7 +25,7 @@ impl pb::volume_moves_server::VolumeMoves for BackupService {
         answer(written.await)
     }
 
-    async fn cancel_volume_move(
+    pub(crate) async fn cancel_volume_move(
         &self,
         request: Request<pb::MoveVolumeRequest>,
     ) -> RpcResult<pb::VolumeMoveStatus> {
@@ -39,7 +38,7 @@ impl pb::volume_moves_server::VolumeMoves for BackupService {
         answer(written.await)
     }
 
-    async fn abandon_volume(
+    pub(crate) async fn abandon_volume(
         &self,
         request: Request<pb::AbandonVolumeRequest>,
     ) -> RpcResult<pb::AbandonedVolume> {
@@ -53,7 +52,7 @@ impl pb::volume_moves_server::VolumeMoves for BackupService {
         }))
     }
 
-    async fn list_volume_moves(
+    pub(crate) async fn list_volume_moves(
         &self,
         request: Request<pb::ListVolumeMovesRequest>,
     ) -> RpcResult<pb::VolumeMoveList> {
@@ -75,7 +74,7 @@ impl pb::volume_moves_server::VolumeMoves for BackupService {
         answer(Ok(list))
     }
 
-    async fn list_earlier_copies(
+    pub(crate) async fn list_earlier_copies(
         &self,
         request: Request<pb::ListEarlierCopiesRequest>,
     ) -> RpcResult<pb::EarlierCopies> {
@@ -83,7 +82,7 @@ impl pb::volume_moves_server::VolumeMoves for BackupService {
         answer(Ok(earlier_copies(&this.control.view(), None)))
     }
 
-    async fn list_foreign_volumes(
+    pub(crate) async fn list_foreign_volumes(
         &self,
         request: Request<pb::ListForeignVolumesRequest>,
     ) -> RpcResult<pb::ForeignVolumes> {
@@ -96,7 +95,7 @@ impl pb::volume_moves_server::VolumeMoves for BackupService {
         }))
     }
 
-    async fn match_volumes(
+    pub(crate) async fn match_volumes(
         &self,
         request: Request<pb::MatchVolumesRequest>,
     ) -> RpcResult<pb::MatchedVolumes> {
@@ -112,7 +111,7 @@ impl pb::volume_moves_server::VolumeMoves for BackupService {
         }))
     }
 
-    async fn check_volume_restore(
+    pub(crate) async fn check_volume_restore(
         &self,
         request: Request<pb::CheckVolumeRestoreRequest>,
     ) -> RpcResult<pb::CheckVolumeRestoreResponse> {

@@ -33,9 +33,8 @@ impl BackupService {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::volume_removals_server::VolumeRemovals for BackupService {
-    async fn check_volume_removal(
+impl BackupService {
+    pub(crate) async fn check_volume_removal(
         &self,
         request: Request<pb::CheckVolumeRemovalRequest>,
     ) -> RpcResult<pb::CheckVolumeRemovalResponse> {
@@ -43,7 +42,7 @@ impl pb::volume_removals_server::VolumeRemovals for BackupService {
         answer(checked.map(|()| pb::CheckVolumeRemovalResponse {}))
     }
 
-    async fn list_own_copies(
+    pub(crate) async fn list_own_copies(
         &self,
         request: Request<pb::ListEarlierCopiesRequest>,
     ) -> RpcResult<pb::EarlierCopies> {
@@ -51,7 +50,7 @@ impl pb::volume_removals_server::VolumeRemovals for BackupService {
         answer(peer(&request).map(|peer| crate::earlier_copies(&view, Some(peer.node))))
     }
 
-    async fn list_volume_dependents(
+    pub(crate) async fn list_volume_dependents(
         &self,
         request: Request<pb::CheckVolumeRemovalRequest>,
     ) -> RpcResult<pb::ListDependentsResponse> {

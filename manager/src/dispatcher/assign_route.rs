@@ -27,7 +27,7 @@ impl Dispatcher {
     /// A route that takes precedence over the generated server's.
     pub(crate) fn assign_route(&self) -> axum::Router {
         let route = axum::routing::post(serve).with_state(self.clone());
-        axum::Router::new().route("/skep.v1.Dispatcher/Assign", route)
+        axum::Router::new().route("/skep.v2.Dispatcher/Assign", route)
     }
 }
 

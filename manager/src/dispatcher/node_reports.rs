@@ -10,8 +10,6 @@ use parking_lot::Mutex;
 use skep_api::{Id, LatestRequests, Node, RequestOutcomes, Result, Task, VolumeReport};
 use skep_manager_core::{RequestTally, View, admit_volume_report};
 use skep_wire::pb;
-use skep_wire::pb::node_reports_server::{NodeReports, NodeReportsServer};
-use skep_wire::pb::request_reports_server::{RequestReports, RequestReportsServer};
 use tokio_util::sync::CancellationToken;
 use tonic::Request;
 
@@ -44,14 +42,6 @@ impl BusyTasks {
 }
 
 impl Dispatcher {
-    pub(crate) fn reports_server(&self) -> NodeReportsServer<Self> {
-        NodeReportsServer::new(self.clone())
-    }
-
-    pub(crate) fn request_reports_server(&self) -> RequestReportsServer<Self> {
-        RequestReportsServer::new(self.clone())
-    }
-
     /// Records the tasks that fail too many requests for their update, until `end`.
     pub(crate) async fn judge_requests(self, end: CancellationToken) {
         let mut moved = self.0.group.reader().watch();
@@ -94,16 +84,15 @@ impl Dispatcher {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl NodeReports for Dispatcher {
-    async fn report_volumes(
+impl Dispatcher {
+    pub(crate) async fn report_volumes(
         &self,
         request: Request<pb::ReportVolumesRequest>,
     ) -> RpcResult<pb::ReportVolumesResponse> {
         answer(self.store_volumes(request).await.map(|()| pb::ReportVolumesResponse {}))
     }
 
-    async fn report_busy_tasks(
+    pub(crate) async fn report_busy_tasks(
         &self,
         request: Request<pb::ReportBusyTasksRequest>,
     ) -> RpcResult<pb::ReportBusyTasksResponse> {
@@ -114,9 +103,8 @@ impl NodeReports for Dispatcher {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl RequestReports for Dispatcher {
-    async fn report_requests(
+impl Dispatcher {
+    pub(crate) async fn report_requests(
         &self,
         request: Request<pb::ReportRequestsRequest>,
     ) -> RpcResult<pb::ReportRequestsResponse> {

@@ -4,7 +4,7 @@ use futures_util::{StreamExt, stream};
 use prost::Message;
 use skep_api::{Caller, Error, ErrorKind, Id, Node, NodeRole, Result};
 use skep_manager_core::View;
-use skep_wire::pb::blobs_client::BlobsClient;
+use skep_wire::pb::transfers_client::TransfersClient;
 use skep_wire::{from_status, pb};
 
 use super::{Blobs, digest, pieces};
@@ -76,7 +76,10 @@ impl Blobs {
         let members = view.nodes().filter_map(|node| node.seat.as_ref());
         for seat in members.filter(|seat| seat.addr != self.group.member.addr()) {
             let request = pb::GetBlobRequest { node_id: node.to_string(), ..request.clone() };
-            match BlobsClient::new(self.group.member.links.to(&seat.addr)).get(request).await {
+            match TransfersClient::new(self.group.member.links.to(&seat.addr))
+                .get_blob(request)
+                .await
+            {
                 Ok(pieces) => return Ok(pieces.into_inner().boxed()),
                 Err(status) => refusals.push(format!("{}: {}", seat.addr, from_status(&status))),
             }

@@ -21,7 +21,7 @@ use skep_api::{
 };
 use skep_images::{Auth, BlobSource, Downloader, ImageStore, Pieces, Silent};
 use skep_manager_core::View;
-use skep_wire::pb::blobs_client::BlobsClient;
+use skep_wire::pb::transfers_client::TransfersClient;
 use skep_wire::{pb, to_status};
 use tokio_util::io::ReaderStream;
 use tonic::transport::Channel;
@@ -250,17 +250,17 @@ impl BlobSource for Manager {
     async fn read(&self, blob: Digest) -> std::io::Result<Pieces> {
         let (image, blob) = (self.image.0.to_vec(), blob.0.to_vec());
         let request = pb::GetBlobRequest { image, blob, local_only: true, ..Default::default() };
-        let pieces = BlobsClient::new(self.channel.clone()).get(request).await;
+        let pieces = TransfersClient::new(self.channel.clone()).get_blob(request).await;
         let pieces = pieces.map_err(std::io::Error::other)?.into_inner();
         Ok(pieces.map_ok(|piece| Bytes::from(piece.data)).map_err(std::io::Error::other).boxed())
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::blobs_server::Blobs for Blobs {
-    type GetStream = Messages<pb::BlobPiece>;
-
-    async fn get(&self, request: Request<pb::GetBlobRequest>) -> RpcResult<Self::GetStream> {
+impl Blobs {
+    pub(crate) async fn get_blob(
+        &self,
+        request: Request<pb::GetBlobRequest>,
+    ) -> RpcResult<Messages<pb::BlobPiece>> {
         let caller = request.extensions().get::<Caller>().copied();
         let request = request.get_ref();
         answer(match request.engine.as_str() {
@@ -269,7 +269,10 @@ impl pb::blobs_server::Blobs for Blobs {
         })
     }
 
-    async fn hold(&self, request: Request<pb::HoldRequest>) -> RpcResult<pb::HoldResponse> {
+    pub(crate) async fn hold_image(
+        &self,
+        request: Request<pb::HoldRequest>,
+    ) -> RpcResult<pb::HoldResponse> {
         let held = Blobs::hold(self, request.get_ref()).await;
         held.map(|()| Response::new(pb::HoldResponse {})).map_err(|error| to_status(&error))
     }

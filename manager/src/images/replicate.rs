@@ -6,7 +6,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use skep_api::{Digest, Error, ErrorKind, Result};
 use skep_images::ImageStore;
-use skep_wire::pb::blobs_client::BlobsClient;
+use skep_wire::pb::peers_client::PeersClient;
 use skep_wire::{from_status, pb};
 
 use super::download;
@@ -70,7 +70,7 @@ async fn hold(
     }
     let request =
         pb::HoldRequest { image: image.0.to_vec(), name: name.to_owned(), from: from.to_owned() };
-    let mut peer = BlobsClient::new(group.member.links.to(target));
+    let mut peer = PeersClient::new(group.member.links.to(target));
     // The peer gives up on a transfer that stalls, and keep-alives detect a peer that is gone.
-    peer.hold(request).await.map(drop).map_err(|status| from_status(&status))
+    peer.hold_image(request).await.map(drop).map_err(|status| from_status(&status))
 }

@@ -133,16 +133,15 @@ impl Transfers {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::transfers_server::Transfers for Transfers {
-    async fn open(
+impl Transfers {
+    pub(crate) async fn open(
         &self,
         request: Request<pb::OpenTransferRequest>,
     ) -> RpcResult<pb::TransferPayload> {
         answer(self.payload(request).await)
     }
 
-    async fn read(
+    pub(crate) async fn read(
         &self,
         request: Request<pb::ReadTransferRequest>,
     ) -> RpcResult<pb::ReadTransferResponse> {
@@ -151,7 +150,10 @@ impl pb::transfers_server::Transfers for Transfers {
         )
     }
 
-    async fn get_loaded(&self, request: Request<pb::GetLoadedRequest>) -> RpcResult<pb::Image> {
+    pub(crate) async fn get_loaded(
+        &self,
+        request: Request<pb::GetLoadedRequest>,
+    ) -> RpcResult<pb::Image> {
         let pb::GetLoadedRequest { name, tenant } = request.get_ref();
         answer(loaded(&self.blobs.store, name, tenant).map(|image| (&image).into()))
     }

@@ -45,10 +45,6 @@ impl Logs {
         Self(Arc::new(Inner { group, broker, store_jobs, stop }))
     }
 
-    pub(crate) fn broker_server(&self) -> pb::log_broker_server::LogBrokerServer<Self> {
-        pb::log_broker_server::LogBrokerServer::new(self.clone())
-    }
-
     /// The store jobs that nodes receive through their subscriptions.
     pub(crate) fn store_jobs(&self) -> StoreJobs {
         self.0.store_jobs.clone()
@@ -221,21 +217,18 @@ impl pb::logs_server::Logs for Logs {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::log_broker_server::LogBroker for Logs {
-    type SubscribeStream = Messages<pb::SubscriptionsMessage>;
-
-    async fn subscribe(
+impl Logs {
+    pub(crate) async fn subscribe(
         &self,
         request: Request<pb::SubscribeRequest>,
-    ) -> RpcResult<Self::SubscribeStream> {
+    ) -> RpcResult<Messages<pb::SubscriptionsMessage>> {
         answer(node(&request).map(|node| {
             let jobs = self.0.store_jobs.offers(node).map(Ok);
             stream::select(wanted(self.0.clone(), node), jobs).boxed()
         }))
     }
 
-    async fn publish(
+    pub(crate) async fn publish(
         &self,
         request: Request<Streaming<pb::PublishRequest>>,
     ) -> RpcResult<pb::PublishResponse> {

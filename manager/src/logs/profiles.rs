@@ -9,14 +9,11 @@ use super::Logs;
 use super::broker::Scope;
 use crate::response::{Messages, RpcResult, answer};
 
-#[skep_async_impl::async_impl]
-impl pb::profiles_server::Profiles for Logs {
-    type ReadProfileStream = Messages<pb::LogsMessage>;
-
-    async fn read_profile(
+impl Logs {
+    pub(crate) async fn read_profile(
         &self,
         request: Request<pb::ProfileRequest>,
-    ) -> RpcResult<Self::ReadProfileStream> {
+    ) -> RpcResult<Messages<pb::LogsMessage>> {
         let lines =
             |task| pb::LogsRequest { tasks: vec![task], stdout: true, ..Default::default() };
         let scope = Scope { source: LogSource::Profile, ..Scope::default() };

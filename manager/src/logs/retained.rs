@@ -21,26 +21,21 @@ use crate::response::{Messages, RpcResult, answer};
 /// The least time between two checks of a node's services, so that a write wakes few streams.
 const CHECK_PERIOD: Duration = Duration::from_secs(2);
 
-#[skep_async_impl::async_impl]
-impl pb::retained_logs_server::RetainedLogs for Logs {
-    type ReadServiceLogsStream = Messages<pb::LogsMessage>;
-    type ReadDaemonLogStream = Messages<pb::LogsMessage>;
-    type HoldLogsStream = Messages<pb::ExpiredLogs>;
-
-    async fn read_service_logs(
+impl Logs {
+    pub(crate) async fn read_service_logs(
         &self,
         request: Request<pb::RetainedLogsRequest>,
-    ) -> RpcResult<Self::ReadServiceLogsStream> {
+    ) -> RpcResult<Messages<pb::LogsMessage>> {
         answer(ids("node", &request.get_ref().nodes).and_then(|nodes| {
             let scope = Scope { source: LogSource::AllTasks, nodes };
             self.open(request.map(|request| request.lines.unwrap_or_default()), scope)
         }))
     }
 
-    async fn read_daemon_log(
+    pub(crate) async fn read_daemon_log(
         &self,
         request: Request<pb::RetainedLogsRequest>,
-    ) -> RpcResult<Self::ReadDaemonLogStream> {
+    ) -> RpcResult<Messages<pb::LogsMessage>> {
         answer(ids("node", &request.get_ref().nodes).and_then(|nodes| {
             expect_daemon_log(&self.0.group.reader().view(), &nodes)?;
             let request = request.map(|request| {
@@ -52,7 +47,10 @@ impl pb::retained_logs_server::RetainedLogs for Logs {
         }))
     }
 
-    async fn hold_logs(&self, request: Request<pb::HeldLogs>) -> RpcResult<Self::HoldLogsStream> {
+    pub(crate) async fn hold_logs(
+        &self,
+        request: Request<pb::HeldLogs>,
+    ) -> RpcResult<Messages<pb::ExpiredLogs>> {
         answer(node(&request).and_then(|node| {
             let (inner, held) = (self.0.clone(), request.get_ref());
             let services = ids("service", &held.services)?;

@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use skep_api::{Error, NodeConditions};
+use skep_manager_core::FEATURE_LEVEL;
 use skep_raft::DiskFault;
 use tokio::time::Instant;
 
@@ -79,6 +80,17 @@ impl Group {
     /// The error that users get while the swarm has no leader, with a disk that causes it.
     pub(crate) fn no_leader(&self) -> Error {
         let error = no_leader();
+        let view = self.reader().view();
+        let others = view.nodes().filter(|node| node.raft.is_some() && node.id != self.member.node);
+        let earlier = others.filter(|node| (1..FEATURE_LEVEL).contains(&node.description.level));
+        let names = Vec::from_iter(earlier.map(|node| node.description.hostname.as_str()));
+        if !names.is_empty() {
+            return error.hint(format!(
+                "tasks keep running; this manager waits until most managers run its release: upgrade \
+                 and restart {}",
+                names.join(", ")
+            ));
+        }
         let Some(disk) = self.blocking_disk() else { return error };
         Error::new(error.kind, format!("{error} ({disk})")).hint(disk.fault.remedy())
     }

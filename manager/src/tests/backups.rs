@@ -4,7 +4,7 @@ use skep_api::{StoreRecord, Time};
 use skep_backup::{Location, SecretKey, Target};
 use skep_manager_core::backup::BackupSettings;
 use skep_manager_core::{Change, Object};
-use skep_wire::pb::backup_broker_client::BackupBrokerClient;
+use skep_wire::pb::broker_client::BrokerClient;
 
 use super::*;
 
@@ -17,7 +17,7 @@ async fn upload(
     header: pb::BackupUpload,
 ) -> std::result::Result<String, Code> {
     let message = pb::BackupUpload { set: SET.into(), data: b"data".to_vec(), ..header };
-    let mut leader = BackupBrokerClient::new(serve(&world.manager, from));
+    let mut leader = BrokerClient::new(serve(&world.manager, from));
     let call = leader.upload_backup(tokio_stream::iter([message])).await;
     let mut responses = call.map_err(|status| status.code())?.into_inner();
     responses.message().await.map_err(|status| status.code())?;
@@ -143,7 +143,7 @@ async fn a_node_uploads_only_its_own_data() {
         ..Default::default()
     };
     let stores = vec![progress(other, "forged"), progress(own, &superseded)];
-    let mut leader = BackupBrokerClient::new(serve(&world.manager, thief));
+    let mut leader = BrokerClient::new(serve(&world.manager, thief));
     let orders = leader.report_backups(pb::BackupReport { stores, ..Default::default() }).await;
     assert_eq!(orders.unwrap().into_inner().void_generations, [superseded]);
     world.manager.shutdown().await;

@@ -8,7 +8,7 @@ use futures_util::stream::FuturesUnordered;
 use skep_api::{Skew, Time};
 use skep_manager_core::calendar::{Agreement, STEP_MIN, agree};
 use skep_wire::pb;
-use skep_wire::pb::manager_clock_client::ManagerClockClient;
+use skep_wire::pb::peers_client::PeersClient;
 use tonic::Request;
 
 use crate::raft::Group;
@@ -21,9 +21,8 @@ const READ_TIMEOUT: Duration = STEP_MIN;
 /// Serves this manager's clock.
 pub(crate) struct ClockService(pub(crate) Arc<Group>);
 
-#[skep_async_impl::async_impl]
-impl pb::manager_clock_server::ManagerClock for ClockService {
-    async fn read_clock(
+impl ClockService {
+    pub(crate) async fn read_clock(
         &self,
         _: Request<pb::ReadClockRequest>,
     ) -> RpcResult<pb::ReadClockResponse> {
@@ -59,7 +58,7 @@ pub(super) async fn read_clocks(group: &Group) -> (Time, Agreement) {
 /// How far the clock of the manager at `addr` is ahead of the swarm's time.
 async fn read_clock(group: &Group, addr: String) -> Option<Skew> {
     let clock = &group.reader().clock;
-    let mut client = ManagerClockClient::new(group.member.links.to(&addr));
+    let mut client = PeersClient::new(group.member.links.to(&addr));
     let sent_at = clock.now();
     let response = tokio::time::timeout(READ_TIMEOUT, client.read_clock(pb::ReadClockRequest {}));
     let date = Time::from_nanos(response.await.ok()?.ok()?.into_inner().date_ns);

@@ -7,8 +7,6 @@ use std::sync::Arc;
 use flate2::read::MultiGzDecoder;
 use skep_api::{AnyCopy, Caller, Error, ErrorKind, Result};
 use skep_runtime::FileTree;
-use skep_wire::pb::archive_paths_server::{ArchivePaths, ArchivePathsServer};
-use skep_wire::pb::archives_server::{Archives, ArchivesServer};
 use skep_wire::{pb, to_status};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -31,22 +29,18 @@ const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 type Reply<T> = std::result::Result<T, Status>;
 type Chunks = ReceiverStream<Reply<pb::ArchiveExportChunk>>;
 
-pub(crate) fn add_services(swarm: Arc<Swarm>, services: Services) -> Services {
-    let service = Service { swarm, transfers: Arc::new(Semaphore::new(TRANSFERS_MAX)) };
-    services
-        .add_service(ArchivesServer::new(service.clone()))
-        .add_service(ArchivePathsServer::new(service))
-}
-
 #[derive(Clone)]
-struct Service {
+pub(crate) struct Service {
     swarm: Arc<Swarm>,
     transfers: Arc<Semaphore>,
 }
 
-#[skep_async_impl::async_impl]
-impl Archives for Service {
-    async fn stat(
+impl Service {
+    pub(crate) fn new(swarm: Arc<Swarm>) -> Self {
+        Self { swarm, transfers: Arc::new(Semaphore::new(TRANSFERS_MAX)) }
+    }
+
+    pub(crate) async fn stat(
         &self,
         request: Request<pb::ArchiveLocation>,
     ) -> Reply<Response<pb::ArchiveStat>> {
@@ -55,18 +49,16 @@ impl Archives for Service {
         Ok(Response::new(pb::ArchiveStat { is_directory }))
     }
 
-    type ExportStream = Chunks;
-
-    async fn export(
+    pub(crate) async fn export(
         &self,
         request: Request<pb::ArchiveLocation>,
-    ) -> Reply<Response<Self::ExportStream>> {
+    ) -> Reply<Response<Chunks>> {
         let any = skep_wire::records_of(request.metadata()).and_then(|it| it.get::<AnyCopy>());
         self.download(caller(&request), request.get_ref(), None, any.map_err(status)?.is_some())
             .await
     }
 
-    async fn import(
+    pub(crate) async fn import(
         &self,
         request: Request<Streaming<pb::ArchiveImportChunk>>,
     ) -> Reply<Response<pb::ArchiveImported>> {
@@ -92,9 +84,8 @@ impl Archives for Service {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl ArchivePaths for Service {
-    async fn stat_path(
+impl Service {
+    pub(crate) async fn stat_path(
         &self,
         request: Request<pb::ArchiveLocation>,
     ) -> Reply<Response<pb::PathStat>> {
@@ -111,9 +102,7 @@ impl ArchivePaths for Service {
         }))
     }
 
-    type ExportPathStream = Chunks;
-
-    async fn export_path(
+    pub(crate) async fn export_path(
         &self,
         request: Request<pb::ExportPathRequest>,
     ) -> Reply<Response<Chunks>> {

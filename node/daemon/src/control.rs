@@ -6,7 +6,6 @@ use std::sync::Arc;
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use skep_api::{Availability, Caller, Error, Records};
 use skep_images::{Auth, Force};
-use skep_wire::pb::node_control_server::{NodeControl, NodeControlServer};
 use skep_wire::{coded_status, pb, to_status};
 use tokio_util::io::StreamReader;
 use tonic::{Request, Response, Status, Streaming};
@@ -17,15 +16,10 @@ use crate::{disk_usage, images, local_tasks, tasks};
 
 /// The service for one node.
 pub(crate) struct Service {
-    swarm: Arc<Swarm>,
+    pub(crate) swarm: Arc<Swarm>,
 }
 
 impl Service {
-    /// Its tonic server.
-    pub(crate) fn server(swarm: Arc<Swarm>) -> NodeControlServer<Self> {
-        NodeControlServer::new(Self { swarm })
-    }
-
     fn plugin(&self) -> std::result::Result<&dyn Plugin, Status> {
         self.swarm.machine().plugin().map_err(status)
     }
@@ -59,13 +53,12 @@ pub fn availability(number: i32) -> std::result::Result<Availability, Status> {
     known.map_err(|_| status(Error::invalid(format!("unknown availability {number}"))))
 }
 
-#[skep_async_impl::async_impl]
-impl NodeControl for Service {
-    async fn info(&self, request: Request<pb::InfoRequest>) -> Reply<pb::InfoResponse> {
+impl Service {
+    pub(crate) async fn info(&self, request: Request<pb::InfoRequest>) -> Reply<pb::InfoResponse> {
         Ok(Response::new(self.swarm.info(caller(&request)).await))
     }
 
-    async fn init_swarm(
+    pub(crate) async fn init_swarm(
         &self,
         request: Request<pb::InitSwarmRequest>,
     ) -> Reply<pb::InitSwarmResponse> {
@@ -73,7 +66,7 @@ impl NodeControl for Service {
         Ok(Response::new(pb::InitSwarmResponse { node_id }))
     }
 
-    async fn restore_swarm(
+    pub(crate) async fn restore_swarm(
         &self,
         request: Request<Streaming<pb::RestoreSwarmRequest>>,
     ) -> Reply<pb::InitSwarmResponse> {
@@ -81,7 +74,7 @@ impl NodeControl for Service {
         Ok(Response::new(pb::InitSwarmResponse { node_id }))
     }
 
-    async fn join_swarm(
+    pub(crate) async fn join_swarm(
         &self,
         request: Request<pb::JoinSwarmRequest>,
     ) -> Reply<pb::JoinSwarmResponse> {
@@ -98,7 +91,7 @@ impl NodeControl for Service {
         Ok(Response::new(pb::JoinSwarmResponse { node_id: node.to_string(), role }))
     }
 
-    async fn leave_swarm(
+    pub(crate) async fn leave_swarm(
         &self,
         request: Request<pb::LeaveSwarmRequest>,
     ) -> Reply<pb::LeaveSwarmResponse> {
@@ -108,7 +101,7 @@ impl NodeControl for Service {
         Ok(skep_wire::with_warnings(pb::LeaveSwarmResponse {}, &warnings))
     }
 
-    async fn unlock_swarm(
+    pub(crate) async fn unlock_swarm(
         &self,
         request: Request<pb::UnlockSwarmRequest>,
     ) -> Reply<pb::UnlockSwarmResponse> {
@@ -116,19 +109,22 @@ impl NodeControl for Service {
         Ok(Response::new(pb::UnlockSwarmResponse {}))
     }
 
-    async fn restart(&self, _: Request<pb::RestartRequest>) -> Reply<pb::RestartResponse> {
+    pub(crate) async fn restart(
+        &self,
+        _: Request<pb::RestartRequest>,
+    ) -> Reply<pb::RestartResponse> {
         self.swarm.restart().ask(&self.swarm).await.map_err(status)?;
         Ok(Response::new(pb::RestartResponse {}))
     }
 
-    async fn open_page(
+    pub(crate) async fn open_page(
         &self,
         request: Request<pb::OpenPageRequest>,
     ) -> Reply<pb::OpenPageResponse> {
         self.swarm.open_page(caller(&request)).await.map(Response::new).map_err(status)
     }
 
-    async fn list_tasks_here(
+    pub(crate) async fn list_tasks_here(
         &self,
         _: Request<pb::ListTasksHereRequest>,
     ) -> Reply<pb::ListTasksHereResponse> {
@@ -136,14 +132,15 @@ impl NodeControl for Service {
         Ok(Response::new(pb::ListTasksHereResponse { tasks }))
     }
 
-    type ReadLogsHereStream = local_tasks::Lines;
-
-    async fn read_logs_here(&self, request: Request<pb::LogsRequest>) -> Reply<local_tasks::Lines> {
+    pub(crate) async fn read_logs_here(
+        &self,
+        request: Request<pb::LogsRequest>,
+    ) -> Reply<local_tasks::Lines> {
         let logs = self.swarm.logs_here().await.map_err(status)?;
         Ok(Response::new(Box::pin(logs.messages(request.into_inner())?)))
     }
 
-    async fn load_image(
+    pub(crate) async fn load_image(
         &self,
         request: Request<Streaming<pb::LoadImageRequest>>,
     ) -> Reply<pb::LoadImageResponse> {
@@ -172,9 +169,10 @@ impl NodeControl for Service {
         Ok(Response::new(pb::LoadImageResponse { image: Some((&image).into()) }))
     }
 
-    type PullImageStream = ProgressStream;
-
-    async fn pull_image(&self, request: Request<pb::PullImageRequest>) -> Reply<ProgressStream> {
+    pub(crate) async fn pull_image(
+        &self,
+        request: Request<pb::PullImageRequest>,
+    ) -> Reply<ProgressStream> {
         let pb::PullImageRequest { image, registry_auth } = request.into_inner();
         let auth = images::auth(registry_auth).map_err(status)?;
         let swarm = self.swarm.clone();
@@ -186,9 +184,10 @@ impl NodeControl for Service {
         })))
     }
 
-    type PushImageStream = ProgressStream;
-
-    async fn push_image(&self, request: Request<pb::PushImageRequest>) -> Reply<ProgressStream> {
+    pub(crate) async fn push_image(
+        &self,
+        request: Request<pb::PushImageRequest>,
+    ) -> Reply<ProgressStream> {
         let pb::PushImageRequest { image, registry_auth } = request.into_inner();
         let auth: Auth = images::auth(registry_auth).map_err(status)?;
         let store = self.swarm.images().clone();
@@ -199,7 +198,7 @@ impl NodeControl for Service {
         })))
     }
 
-    async fn list_images(
+    pub(crate) async fn list_images(
         &self,
         request: Request<pb::ListImagesRequest>,
     ) -> Reply<pb::ListImagesResponse> {
@@ -215,7 +214,7 @@ impl NodeControl for Service {
         Ok(response)
     }
 
-    async fn get_image(&self, request: Request<pb::ImageByName>) -> Reply<pb::Image> {
+    pub(crate) async fn get_image(&self, request: Request<pb::ImageByName>) -> Reply<pb::Image> {
         let name = &request.get_ref().name;
         let images = self.swarm.images();
         let image: pb::Image =
@@ -236,7 +235,7 @@ impl NodeControl for Service {
         Ok(response)
     }
 
-    async fn remove_image(
+    pub(crate) async fn remove_image(
         &self,
         request: Request<pb::ImageByName>,
     ) -> Reply<pb::RemoveImageResponse> {
@@ -258,7 +257,7 @@ impl NodeControl for Service {
         Ok(Response::new(pb::RemoveImageResponse { untagged: removed.untagged, deleted }))
     }
 
-    async fn list_volumes(
+    pub(crate) async fn list_volumes(
         &self,
         request: Request<pb::ListVolumesRequest>,
     ) -> Reply<pb::ListVolumesResponse> {
@@ -274,7 +273,7 @@ impl NodeControl for Service {
         Ok(Response::new(pb::ListVolumesResponse { volumes }))
     }
 
-    async fn list_local_copies(
+    pub(crate) async fn list_local_copies(
         &self,
         request: Request<pb::ListEarlierCopiesRequest>,
     ) -> Reply<pb::EarlierCopies> {
@@ -282,7 +281,7 @@ impl NodeControl for Service {
         listed.map(Response::new).map_err(status)
     }
 
-    async fn get_volume(&self, request: Request<pb::VolumeByName>) -> Reply<pb::Volume> {
+    pub(crate) async fn get_volume(&self, request: Request<pb::VolumeByName>) -> Reply<pb::Volume> {
         let (by, name) = (caller(&request), request.into_inner().name);
         let volumes = self.swarm.volumes_of(by).await.map_err(status)?;
         let found = volumes.into_iter().find(|volume| volume.name == name);
@@ -290,7 +289,7 @@ impl NodeControl for Service {
         found.map(Response::new).ok_or_else(missing)
     }
 
-    async fn remove_volume(
+    pub(crate) async fn remove_volume(
         &self,
         request: Request<pb::VolumeByName>,
     ) -> Reply<pb::RemoveVolumeResponse> {
@@ -303,12 +302,15 @@ impl NodeControl for Service {
         Ok(Response::new(pb::RemoveVolumeResponse {}))
     }
 
-    async fn create_volume(&self, request: Request<pb::CreateVolumeRequest>) -> Reply<pb::Volume> {
+    pub(crate) async fn create_volume(
+        &self,
+        request: Request<pb::CreateVolumeRequest>,
+    ) -> Reply<pb::Volume> {
         let made = disk_usage::create_volume(&self.swarm, request.into_inner()).await;
         made.map(Response::new).map_err(status)
     }
 
-    async fn prune_volumes(
+    pub(crate) async fn prune_volumes(
         &self,
         request: Request<pb::PruneVolumesRequest>,
     ) -> Reply<pb::PruneVolumesResponse> {
@@ -316,7 +318,7 @@ impl NodeControl for Service {
         pruned.map(|(pruned, kept)| skep_wire::with_warnings(pruned, &kept)).map_err(status)
     }
 
-    async fn prune_images(
+    pub(crate) async fn prune_images(
         &self,
         request: Request<pb::PruneImagesRequest>,
     ) -> Reply<pb::PruneImagesResponse> {
@@ -325,7 +327,7 @@ impl NodeControl for Service {
         pruned.map(Response::new).map_err(status)
     }
 
-    async fn list_dependents(
+    pub(crate) async fn list_dependents(
         &self,
         request: Request<pb::ListDependentsRequest>,
     ) -> Reply<pb::ListDependentsResponse> {
@@ -334,12 +336,15 @@ impl NodeControl for Service {
         Ok(Response::new(response))
     }
 
-    async fn disk_usage(&self, _: Request<pb::DiskUsageRequest>) -> Reply<pb::DiskUsageResponse> {
+    pub(crate) async fn disk_usage(
+        &self,
+        _: Request<pb::DiskUsageRequest>,
+    ) -> Reply<pb::DiskUsageResponse> {
         let usage = disk_usage::disk_usage(&self.swarm, self.swarm.cache()).await;
         usage.map(Response::new).map_err(status)
     }
 
-    async fn resolve_image(
+    pub(crate) async fn resolve_image(
         &self,
         request: Request<pb::PullImageRequest>,
     ) -> Reply<pb::ResolveImageResponse> {
@@ -357,7 +362,7 @@ impl NodeControl for Service {
         }))
     }
 
-    async fn tag_image(
+    pub(crate) async fn tag_image(
         &self,
         request: Request<pb::TagImageRequest>,
     ) -> Reply<pb::TagImageResponse> {
@@ -367,9 +372,7 @@ impl NodeControl for Service {
         Ok(Response::new(pb::TagImageResponse {}))
     }
 
-    type SaveImagesStream = disk_usage::Archive;
-
-    async fn save_images(
+    pub(crate) async fn save_images(
         &self,
         request: Request<pb::SaveImagesRequest>,
     ) -> Reply<disk_usage::Archive> {
@@ -377,7 +380,7 @@ impl NodeControl for Service {
         chunks.map(Response::new).map_err(status)
     }
 
-    async fn load_images(
+    pub(crate) async fn load_images(
         &self,
         request: Request<Streaming<pb::Chunk>>,
     ) -> Reply<pb::LoadImagesResponse> {
@@ -386,7 +389,7 @@ impl NodeControl for Service {
         loaded.map(Response::new).map_err(status)
     }
 
-    async fn check_login(
+    pub(crate) async fn check_login(
         &self,
         request: Request<pb::CheckLoginRequest>,
     ) -> Reply<pb::CheckLoginResponse> {
@@ -397,12 +400,15 @@ impl NodeControl for Service {
         Ok(Response::new(pb::CheckLoginResponse {}))
     }
 
-    async fn task_usage(&self, request: Request<pb::TaskById>) -> Reply<pb::TaskUsageResponse> {
+    pub(crate) async fn task_usage(
+        &self,
+        request: Request<pb::TaskById>,
+    ) -> Reply<pb::TaskUsageResponse> {
         let usage = tasks::usage(&self.swarm, &request.into_inner().task).await;
         usage.map(Response::new).map_err(status)
     }
 
-    async fn put_file(
+    pub(crate) async fn put_file(
         &self,
         request: Request<Streaming<pb::PutFileRequest>>,
     ) -> Reply<pb::PutFileResponse> {
@@ -410,9 +416,10 @@ impl NodeControl for Service {
         Ok(Response::new(pb::PutFileResponse { bytes }))
     }
 
-    type GetFileStream = tasks::Chunks;
-
-    async fn get_file(&self, request: Request<pb::GetFileRequest>) -> Reply<tasks::Chunks> {
+    pub(crate) async fn get_file(
+        &self,
+        request: Request<pb::GetFileRequest>,
+    ) -> Reply<tasks::Chunks> {
         let chunks = tasks::get_file(&self.swarm, caller(&request), request.into_inner()).await;
         chunks.map(Response::new).map_err(status)
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use skep_api::{Caller, Error, ErrorKind, Result};
 use skep_wire::pb;
-use skep_wire::pb::volume_removals_client::VolumeRemovalsClient;
+use skep_wire::pb::broker_client::BrokerClient;
 
 use crate::swarm::{State, Swarm};
 
@@ -48,7 +48,7 @@ impl Swarm {
         if let Some(manager) = self.manager().await {
             return Some(manager.earlier_copies(node));
         }
-        let mut leader = is_managed.then(|| VolumeRemovalsClient::new(channel))?;
+        let mut leader = is_managed.then(|| BrokerClient::new(channel))?;
         let call = leader.list_own_copies(pb::ListEarlierCopiesRequest::default());
         Some(tokio::time::timeout(WAIT_MAX, Box::pin(call)).await.ok()?.ok()?.into_inner())
     }

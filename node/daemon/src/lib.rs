@@ -49,6 +49,7 @@ mod restart;
 mod routes;
 mod run;
 mod seal_key;
+mod services;
 mod spare;
 mod swarm;
 mod system;

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 
 use skep_api::{Error, OrderBy};
-use skep_wire::pb::local_stores_server::{LocalStores, LocalStoresServer};
 use skep_wire::{pb, to_status};
 use tonic::{Request, Response, Status};
 
@@ -13,15 +12,10 @@ use crate::swarm::{State, Swarm};
 /// The names in a warning, which travels in a header.
 const NAMED_MAX: usize = 20;
 
-pub(crate) struct Service(Arc<Swarm>);
+pub(crate) struct Service(pub(crate) Arc<Swarm>);
 
-pub(crate) fn server(swarm: Arc<Swarm>) -> LocalStoresServer<Service> {
-    LocalStoresServer::new(Service(swarm))
-}
-
-#[skep_async_impl::async_impl]
-impl LocalStores for Service {
-    async fn list_local_stores(
+impl Service {
+    pub(crate) async fn list_local_stores(
         &self,
         _: Request<pb::ListHeldStores>,
     ) -> Result<Response<pb::StoreFilesList>, Status> {

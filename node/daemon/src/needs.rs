@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use skep_api::{Caller, Digest, Error, ErrorKind, ImageInfo, Pruning, Records, Result};
 use skep_wire::from_status;
-use skep_wire::pb::volume_removals_client::VolumeRemovalsClient;
+use skep_wire::pb::broker_client::BrokerClient;
 use skep_wire::pb::{self, Dependent, ResourceKind};
 
 use crate::swarm::{State, Swarm};
@@ -91,7 +91,7 @@ impl Swarm {
             return Ok(self.image_dependents_here(image.and_then(|it| it.digest)).await);
         }
         if kind == ResourceKind::Volume && is_managed {
-            let mut leader = VolumeRemovalsClient::new(channel);
+            let mut leader = BrokerClient::new(channel);
             let call = leader.list_volume_dependents(removal(name, false));
             if let Ok(Ok(listed)) = tokio::time::timeout(LIST_WAIT_MAX, Box::pin(call)).await {
                 return Ok(listed.into_inner().dependents);
@@ -224,7 +224,7 @@ impl Swarm {
         pruning.iter().for_each(|pruning| records.put(pruning));
         let mut request = tonic::Request::new(request);
         skep_wire::attach_records(request.metadata_mut(), &records)?;
-        let mut leader = VolumeRemovalsClient::new(channel);
+        let mut leader = BrokerClient::new(channel);
         let call = Box::pin(leader.check_volume_removal(request));
         match tokio::time::timeout(REMOVAL_WAIT_MAX, call).await {
             Ok(Ok(_)) => Ok(()),

@@ -180,6 +180,9 @@ impl Routes {
             let json = [(header::CONTENT_TYPE, "application/json")];
             return (StatusCode::FORBIDDEN, json, body).into_response();
         }
+        if let Err(error) = skep_wire::check_protocol(request.uri().path()) {
+            return refuse(error).await;
+        }
         request.extensions_mut().insert(caller);
         request.extensions_mut().insert(client.remote.clone());
         let docker = || self.docker_to(caller, &client.remote);

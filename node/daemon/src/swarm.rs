@@ -271,9 +271,7 @@ impl Swarm {
     }
 
     fn set_routes(self: &Arc<Self>, part: ServedRole) {
-        let mut services = Services::new(Service::server(self.clone()))
-            .add_service(crate::local_stores::server(self.clone()));
-        services = crate::archives::add_services(self.clone(), services);
+        let mut services = crate::services::of(self);
         if let Some(plugin) = &self.machine.plugin {
             services = plugin.add_services(self, services);
         }

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use skep_api::LossesFirst;
-use skep_wire::{ANSWER_BYTES_MAX, UserChannel, pb, to_status, user_channel};
+use skep_wire::{UserChannel, pb, to_status, user_channel};
 use tonic::transport::Channel;
 
 use crate::failure::{Failure, refused};
@@ -56,36 +56,15 @@ impl Api {
     }
 
     skep_wire::user_clients!(pub(crate), {
-        /// The swarm's service.
-        control: control_client::ControlClient, ANSWER_BYTES_MAX;
-        /// This node's service.
-        node: node_control_client::NodeControlClient, ANSWER_BYTES_MAX;
-        commands: commands_client::CommandsClient;
-        task_streams: task_streams_client::TaskStreamsClient;
-        problems: problems_client::ProblemsClient, ANSWER_BYTES_MAX;
-        projects: projects_client::ProjectsClient, ANSWER_BYTES_MAX;
-        revisions: revisions_client::RevisionsClient, ANSWER_BYTES_MAX;
-        rollouts: rollouts_client::RolloutsClient, ANSWER_BYTES_MAX;
-        routes: routes_client::RoutesClient, ANSWER_BYTES_MAX;
-        targets: targets_client::TargetsClient, ANSWER_BYTES_MAX;
-        tenants: tenants_client::TenantsClient, ANSWER_BYTES_MAX;
-        backups: backups_client::BackupsClient, ANSWER_BYTES_MAX;
-        backup_lineage: backup_lineage_client::BackupLineageClient, ANSWER_BYTES_MAX;
-        volume_moves: volume_moves_client::VolumeMovesClient, ANSWER_BYTES_MAX;
-        loans: loans_client::LoansClient;
-        invitations: invitations_client::InvitationsClient, ANSWER_BYTES_MAX;
-        shared_images: shared_images_client::SharedImagesClient, ANSWER_BYTES_MAX;
-        sources: sources_client::SourcesClient, ANSWER_BYTES_MAX;
-        stack_expiries: stack_expiries_client::StackExpiriesClient, ANSWER_BYTES_MAX;
-        store_catalog: store_catalog_client::StoreCatalogClient, ANSWER_BYTES_MAX;
-        store_data: store_data_client::StoreDataClient, ANSWER_BYTES_MAX;
-        store_replication: store_replication_client::StoreReplicationClient, ANSWER_BYTES_MAX;
-        stores: stores_client::StoresClient, ANSWER_BYTES_MAX;
-        tenant_templates: tenant_templates_client::TenantTemplatesClient, ANSWER_BYTES_MAX;
-        web_ui: web_ui_client::WebUiClient, ANSWER_BYTES_MAX;
-        /// What tasks wrote, including removed ones.
-        retained_logs: retained_logs_client::RetainedLogsClient, ANSWER_BYTES_MAX;
-        /// What tasks wrote.
-        logs: logs_client::LogsClient, ANSWER_BYTES_MAX;
+        control: control_client::ControlClient;
+        stacks: stacks_client::StacksClient;
+        hosting: hosting_client::HostingClient;
+        stores: stores_client::StoresClient;
+        backups: backups_client::BackupsClient;
+        operations: operations_client::OperationsClient;
+        logs: logs_client::LogsClient;
+        tasks: tasks_client::TasksClient;
+        node: local_node_client::LocalNodeClient;
+        node_control: node_control_client::NodeControlClient;
     });
 }

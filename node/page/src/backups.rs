@@ -14,7 +14,7 @@ pub(crate) async fn status(State(api): State<Api>) -> Result<Json<Value>, Failur
     let status = api.backups().get_backup_status(request).await.map_err(refused)?.into_inner();
     let mut lineage = Vec::new();
     if status.enabled {
-        let listed = api.backup_lineage().get_lineage(pb::GetLineageRequest::default()).await;
+        let listed = api.backups().get_lineage(pb::GetLineageRequest::default()).await;
         lineage = listed.map_err(refused)?.into_inner().items;
     }
     let items = status.items.iter().map(|it| row(it, it.lineage_in(&lineage), &status.target));

@@ -20,7 +20,7 @@ pub(crate) async fn describe(
     Query(Wanted { app }): Query<Wanted>,
 ) -> Result<Json<Value>, Failure> {
     let caller =
-        api.web_ui().get_caller(pb::GetCallerRequest {}).await.map_err(refused)?.into_inner();
+        api.operations().get_caller(pb::GetCallerRequest {}).await.map_err(refused)?.into_inner();
     let pb::GetCallerResponse { name, tenant, tenant_domain } = caller;
     let app = app.filter(|_| !tenant.is_empty() && !tenant_domain.is_empty());
     let host = app.map(|app| Tenant::app_host(&tenant, &app, &tenant_domain));

@@ -81,7 +81,7 @@ pub(crate) async fn deploy(
     let stack = deploy.stack.clone();
     let answer = match request.expires.as_str() {
         "" => api.control().deploy_stack(deploy).await,
-        _ => api.stack_expiries().deploy_expiring_stack(request).await,
+        _ => api.stacks().deploy_expiring_stack(request).await,
     };
     let answer = answer.map_err(|status| from_status(&status))?;
     let pb::DeployStackResponse { actions, warnings: further } = answer.into_inner();
@@ -110,7 +110,7 @@ pub(crate) fn starter(
 
 /// The variables of the caller's tenant.
 async fn tenant_variables(api: &Api) -> BTreeMap<String, String> {
-    let caller = api.web_ui().get_caller(pb::GetCallerRequest {}).await;
+    let caller = api.operations().get_caller(pb::GetCallerRequest {}).await;
     match caller.map(|caller| caller.into_inner()) {
         Ok(pb::GetCallerResponse { tenant, tenant_domain, .. }) if !tenant.is_empty() => {
             let host = Tenant::default_host(&tenant, &tenant_domain);

@@ -110,7 +110,7 @@ async fn start(
     let (mut start, mut command) = (pb::TaskStreamStart::default(), pb::TaskCommand::default());
     (command.args, command.has_terminal) = (args, true);
     (start.target, start.command) = (task, Some(command));
-    let opened = Box::pin(TaskStream::open(api.task_streams(), start)).await.map_err(refused)?;
+    let opened = Box::pin(TaskStream::open(api.tasks(), start)).await.map_err(refused)?;
     let reply = json!({ "id": listing.id });
     let input = stream::poll_fn(move |context| keys.poll_recv(context)).map(Ok);
     let relayed = Box::pin(opened.relay(input, texts.clone()));
@@ -142,7 +142,7 @@ async fn start_temporary(
         Some((pb::CommandInput::default(), stop))
     });
     let sent = stream::iter([first]).chain(heartbeats);
-    let call = Box::pin(api.commands().run_command(sent)).await;
+    let call = Box::pin(api.tasks().run_command(sent)).await;
     let mut messages = Box::new(call.map_err(refused)?.into_inner());
     let job = messages.message().await.map_err(refused)?.unwrap_or_default();
     let reply = json!({ "id": listing.id, "service": job.id, "warnings": job.warnings });

@@ -33,7 +33,7 @@ pub(crate) struct Creation {
 }
 
 pub(crate) async fn list(State(api): State<Api>) -> Result<Json<Value>, Failure> {
-    let listed = api.invitations().list_invitations(pb::ListInvitationsRequest {}).await;
+    let listed = api.hosting().list_invitations(pb::ListInvitationsRequest {}).await;
     let listed = listed.map_err(refused)?.into_inner().invitations;
     let shown = |it: &pb::Invitation| {
         json!({
@@ -58,7 +58,7 @@ pub(crate) async fn usage(
     State(api): State<Api>,
     Query(Wanted { invitation }): Query<Wanted>,
 ) -> Result<Json<Value>, Failure> {
-    let lent = match api.loans().get_loan(pb::ByName { name: invitation }).await {
+    let lent = match api.hosting().get_loan(pb::ByName { name: invitation }).await {
         Err(status) if status.code() == tonic::Code::NotFound => Vec::new(),
         loan => loan.map_err(refused)?.into_inner().upstreams,
     };
@@ -103,7 +103,7 @@ pub(crate) async fn create(
         rate: RATE.to_owned(),
         ..Default::default()
     };
-    let created = api.invitations().create_invitation(request).await.map_err(refused)?.into_inner();
+    let created = api.hosting().create_invitation(request).await.map_err(refused)?.into_inner();
     warnings.extend(created.warnings);
     Ok(Json(json!({
         "name": created.invitation.map(|invitation| invitation.name),
@@ -143,7 +143,7 @@ pub(crate) async fn update(
     let mut update = pb::UpdateInvitationRequest::default();
     (update.name, update.uses, update.expires, update.extend) = (name, uses, expires, extend);
     (update.upstreams, update.remove_upstreams) = (upstreams, remove);
-    let (mut invitations, mut token) = (api.invitations(), None);
+    let (mut invitations, mut token) = (api.hosting(), None);
     let updated = match link {
         LinkChange::Keep => invitations.update_invitation(update).await,
         LinkChange::Close => invitations.close_invitation(pb::ByName { name: update.name }).await,

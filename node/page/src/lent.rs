@@ -90,7 +90,7 @@ pub(crate) async fn list(
 
 /// Empty for a stack without a tenant.
 pub(crate) async fn lent_to(api: &Api, stack: &str) -> Result<Vec<pb::UpstreamBalance>, Status> {
-    match api.projects().list_lent_upstreams(pb::ByName { name: stack.to_owned() }).await {
+    match api.hosting().list_lent_upstreams(pb::ByName { name: stack.to_owned() }).await {
         Ok(listed) => Ok(listed.into_inner().upstreams),
         Err(status) if status.code() == Code::NotFound => Ok(Vec::new()),
         Err(status) => Err(status),

@@ -62,7 +62,7 @@ pub(crate) async fn follow(
         request.tasks = vec![task];
     }
     let retained = pb::RetainedLogsRequest { lines: Some(request), nodes: Vec::new() };
-    let opened = api.retained_logs().read_service_logs(retained).await;
+    let opened = api.tasks().read_service_logs(retained).await;
     let messages = opened.map_err(refused)?.into_inner();
     let lines = stream::unfold(Some(messages), |messages| async {
         let mut messages = messages?;

@@ -9,7 +9,7 @@ use crate::api::Api;
 use crate::failure::{Failure, refused};
 
 pub(crate) async fn list(State(api): State<Api>) -> Result<Json<Value>, Failure> {
-    let listed = api.problems().list_problems(pb::ListProblemsRequest::default()).await;
+    let listed = api.operations().list_problems(pb::ListProblemsRequest::default()).await;
     Ok(Json(listed.map_err(refused)?.get_ref().problems.iter().map(shown).collect()))
 }
 

@@ -80,7 +80,7 @@ async fn call(api: &Api, kind: Kind, name: String) -> std::result::Result<Vec<St
     match kind {
         Kind::Config => drop(api.control().remove_config(pb::ByName { name }).await?),
         Kind::Image => drop(api.node().remove_image(pb::ImageByName { name, force }).await?),
-        Kind::Invitation => drop(api.invitations().remove_invitation(pb::ByName { name }).await?),
+        Kind::Invitation => drop(api.hosting().remove_invitation(pb::ByName { name }).await?),
         Kind::Network => drop(api.control().remove_network(pb::ByName { name }).await?),
         Kind::Node => {
             let request = pb::RemoveNodeRequest { id: name, force };
@@ -95,7 +95,7 @@ async fn call(api: &Api, kind: Kind, name: String) -> std::result::Result<Vec<St
             let removed = api.stores().remove_store(pb::RemoveStoreRequest { name, force }).await?;
             return Ok(removed.into_inner().warnings);
         }
-        Kind::Tenant => drop(api.tenants().remove_tenant(pb::ByName { name }).await?),
+        Kind::Tenant => drop(api.hosting().remove_tenant(pb::ByName { name }).await?),
         Kind::Token => drop(api.control().remove_access(pb::ByName { name }).await?),
         Kind::Volume => drop(api.node().remove_volume(pb::VolumeByName { name, force }).await?),
     }

@@ -73,7 +73,7 @@ pub(crate) async fn create_secret(
 
 /// The dates at which stacks are removed.
 pub(crate) async fn stack_expiries(State(api): State<Api>) -> ListResult {
-    let listed = api.stack_expiries().list_stack_expiries(pb::ListStackExpiriesRequest {}).await;
+    let listed = api.stacks().list_stack_expiries(pb::ListStackExpiriesRequest {}).await;
     let expiries = listed.map_err(refused)?.into_inner().expires_at_ns;
     let row = |(name, at): (String, u64)| json!({ "name": name, "expires": nanos_to_millis(at) });
     Ok(Json(expiries.into_iter().map(row).collect()))
@@ -84,7 +84,7 @@ pub(crate) async fn images(State(api): State<Api>) -> ListResult {
     let request = pb::ListImagesRequest::default();
     let answer = api.node().list_images(request).await.map_err(refused)?;
     // The list is worth showing without a leader.
-    let shared = api.shared_images().list_shared_images(pb::ListSharedImagesRequest {}).await;
+    let shared = api.hosting().list_shared_images(pb::ListSharedImagesRequest {}).await;
     let shared = shared.map(|shared| shared.into_inner().names).unwrap_or_default();
     let images = answer.into_inner().images;
     Ok(Json(images.iter().flat_map(|image| image_rows(image, &shared)).collect()))

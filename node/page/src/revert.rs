@@ -13,7 +13,7 @@ pub(crate) async fn revert(api: &Api, name: String) -> Result<Vec<String>> {
     if has_sources && let Some(image) = earlier_version(api, &service).await? {
         let mut version = pb::ProjectVersionName::default();
         (version.service, version.image) = (service.id.to_string(), image);
-        let restored = api.projects().restore_version(version).await;
+        let restored = api.hosting().restore_version(version).await;
         return Ok(restored.map_err(|status| from_status(&status))?.into_inner().warnings);
     }
     let earlier = earlier_image(&service).ok_or_else(|| {
@@ -37,7 +37,7 @@ pub(crate) async fn revert(api: &Api, name: String) -> Result<Vec<String>> {
 
 /// The last other version that ran, if the service has a history.
 async fn earlier_version(api: &Api, service: &Service) -> Result<Option<String>> {
-    let listed = api.projects().list_versions(pb::ByName { name: service.id.to_string() }).await;
+    let listed = api.hosting().list_versions(pb::ByName { name: service.id.to_string() }).await;
     let versions = match listed {
         Ok(listed) => listed.into_inner().versions,
         // A stack's credential may not read sources.

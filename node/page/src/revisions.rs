@@ -27,7 +27,7 @@ pub(crate) async fn list(
     State(api): State<Api>,
     Query(Wanted { stack }): Query<Wanted>,
 ) -> Result<Json<Value>, Failure> {
-    let listed = api.revisions().list_revisions(pb::ByName { name: stack }).await;
+    let listed = api.stacks().list_revisions(pb::ByName { name: stack }).await;
     Ok(Json(listed.map_err(refused)?.get_ref().revisions.iter().map(shown).collect()))
 }
 
@@ -37,7 +37,7 @@ pub(crate) async fn restore(
 ) -> Result<Json<Done>, Failure> {
     let mut request = pb::RestoreRevisionRequest::default();
     (request.stack, request.revision, request.dry_run) = (stack, revision, dry_run);
-    let done = api.revisions().restore_revision(request).await.map_err(refused)?;
+    let done = api.stacks().restore_revision(request).await.map_err(refused)?;
     Ok(Json(Done { warnings: done.into_inner().warnings }))
 }
 

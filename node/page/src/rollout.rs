@@ -31,7 +31,7 @@ pub(crate) async fn status(
     State(api): State<Api>,
     Query(Wanted { service }): Query<Wanted>,
 ) -> Result<Json<Value>, Failure> {
-    let response = api.rollouts().get_rollout(pb::GetRolloutRequest { service }).await;
+    let response = api.stacks().get_rollout(pb::GetRolloutRequest { service }).await;
     Ok(shown(response.map_err(refused)?.get_ref()))
 }
 
@@ -39,7 +39,7 @@ pub(crate) async fn act(
     State(api): State<Api>,
     Json(act): Json<Act>,
 ) -> Result<Json<Value>, Failure> {
-    let mut rollouts = api.rollouts();
+    let mut rollouts = api.stacks();
     let response = match act {
         Act::Promote { service, force } => {
             rollouts.promote_rollout(pb::PromoteRolloutRequest { service, force }).await

@@ -16,7 +16,7 @@ pub(crate) async fn list(
 ) -> Result<Json<Vec<Value>>, Failure> {
     let hosted = hosted.map(|Extension(HostedPort(https))| RoutePorts { http: 0, https });
     let own = own_ports(&api).await.unwrap_or_default();
-    let batches = api.routes().list_routes(pb::ListRoutesRequest::default()).await;
+    let batches = api.stacks().list_routes(pb::ListRoutesRequest::default()).await;
     let (mut batches, mut rows) = (batches.map_err(refused)?.into_inner(), Vec::new());
     while let Some(batch) = batches.message().await.map_err(refused)? {
         rows.extend(batch.routes.iter().map(|route| {
@@ -41,7 +41,7 @@ pub(crate) async fn list(
 
 /// The ports on which this node serves routes.
 async fn own_ports(api: &Api) -> Option<RoutePorts> {
-    let name = api.node().info(pb::InfoRequest {}).await.ok()?.into_inner().node_id?;
+    let name = api.node_control().info(pb::InfoRequest {}).await.ok()?.into_inner().node_id?;
     let node = api.control().get_node(pb::ByName { name }).await.ok()?.into_inner();
     Some(RoutePorts::of(&Node::try_from(node).ok()?.description))
 }

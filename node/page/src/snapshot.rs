@@ -88,7 +88,7 @@ async fn failing_services(api: &Api, tasks: &[Task]) -> Vec<String> {
     if !tasks.iter().any(|it| it.status.state == TaskState::Running && !it.status.err.is_empty()) {
         return Vec::new();
     }
-    let listed = api.problems().list_failing_services(pb::ListProblemsRequest::default()).await;
+    let listed = api.operations().list_failing_services(pb::ListProblemsRequest::default()).await;
     listed.map(|it| it.into_inner().ids).unwrap_or_default()
 }
 

@@ -61,7 +61,7 @@ pub(crate) async fn get(
     let sources = if wanted.image.is_empty() {
         read(&api, wanted.service).await?
     } else {
-        let project = api.projects().get_project(pb::ProjectVersionName::from(wanted)).await;
+        let project = api.hosting().get_project(pb::ProjectVersionName::from(wanted)).await;
         project.map_err(refused)?.into_inner().sources.unwrap_or_default()
     };
     let files = Vec::from_iter(sources.files.iter().map(|file| {
@@ -94,7 +94,7 @@ pub(crate) async fn written(
     State(api): State<Api>,
     Query(wanted): Query<Wanted>,
 ) -> Result<Json<Value>, Failure> {
-    let listed = api.projects().list_written_files(pb::ByName { name: wanted.service }).await;
+    let listed = api.hosting().list_written_files(pb::ByName { name: wanted.service }).await;
     let tasks = listed.map_err(refused)?.into_inner().tasks;
     Ok(Json(tasks.iter().map(|it| json!({ "task": it.task, "paths": it.paths })).collect()))
 }
@@ -116,7 +116,7 @@ pub(crate) async fn save(
         let data = STANDARD.decode(encoded).map_err(invalid)?;
         edit.upload.insert(path, data);
     }
-    let saved = api.projects().save_project(edit).await;
+    let saved = api.hosting().save_project(edit).await;
     Ok(show_saved(saved.map_err(refused)?.get_ref()))
 }
 
@@ -152,6 +152,6 @@ pub(crate) async fn download(
 }
 
 async fn read(api: &Api, service: String) -> Result<pb::ServiceSources, Failure> {
-    let response = api.sources().get_sources(pb::GetSourcesRequest { service }).await;
+    let response = api.hosting().get_sources(pb::GetSourcesRequest { service }).await;
     Ok(response.map_err(refused)?.into_inner())
 }

@@ -19,8 +19,8 @@ const CELL_BYTES_MAX: usize = 4 << 10;
 
 pub(crate) async fn list(State(api): State<Api>) -> Result<Json<Vec<Value>>, Failure> {
     let (stores, group, backups) = tokio::join!(
-        async { api.store_catalog().list_store_details(pb::ListStoresRequest {}).await },
-        async { api.store_replication().get_store_group(pb::GetStoreGroupRequest {}).await },
+        async { api.stores().list_store_details(pb::ListStoresRequest {}).await },
+        async { api.stores().get_store_group(pb::GetStoreGroupRequest {}).await },
         async { api.backups().get_backup_status(pb::GetBackupStatusRequest::default()).await },
     );
     let stores = stores.map_err(refused)?.into_inner().stores;
@@ -104,7 +104,7 @@ pub(crate) async fn query(
     State(api): State<Api>,
     Json(Query { store, kind, text }): Json<Query>,
 ) -> Result<Json<Output>, Failure> {
-    let mut data = api.store_data();
+    let mut data = api.stores();
     let mut output = Output::default();
     match kind {
         Kind::Sql => {

@@ -35,7 +35,7 @@ pub(crate) async fn list(
 ) -> Result<Json<Value>, Failure> {
     let mut request = pb::ListTargetsRequest::default();
     request.nodes.extend(node);
-    let listed = api.targets().list_targets(request).await.map_err(refused)?;
+    let listed = api.operations().list_targets(request).await.map_err(refused)?;
     Ok(Json(listed.get_ref().targets.iter().map(shown).collect()))
 }
 
@@ -44,7 +44,7 @@ pub(crate) async fn change(
     Json(Change { act, node }): Json<Change>,
 ) -> Result<Json<Value>, Failure> {
     let request = pb::PinNodeRequest { node, ..Default::default() };
-    let mut targets = api.targets();
+    let mut targets = api.operations();
     let response = match act {
         Act::Pin => targets.pin_node(request).await,
         Act::Unpin => targets.unpin_node(request).await,

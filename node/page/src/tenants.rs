@@ -15,13 +15,13 @@ use crate::failure::{Failure, refused};
 
 /// Responds at once, with the use that managers know.
 pub(crate) async fn list(State(api): State<Api>) -> Result<Json<Value>, Failure> {
-    let response = api.tenants().list_tenants(pb::ListTenantsRequest::default()).await;
+    let response = api.hosting().list_tenants(pb::ListTenantsRequest::default()).await;
     Ok(show(response.map_err(refused)?.get_ref()))
 }
 
 /// Adds what the nodes measure.
 pub(crate) async fn usage(State(api): State<Api>) -> Result<Json<Value>, Failure> {
-    let response = api.tenants().get_tenant_usage(pb::ListTenantsRequest::default()).await;
+    let response = api.hosting().get_tenant_usage(pb::ListTenantsRequest::default()).await;
     Ok(show(response.map_err(refused)?.get_ref()))
 }
 
@@ -44,14 +44,13 @@ pub(crate) async fn put(
     let proof = token.as_ref().map(Token::proof).unwrap_or_default();
     let tenants = vec![pb::TenantChange { name, settings, proof, suspended }];
     let request = pb::PutTenantsRequest { tenants, create, update: !create, dry_run: false };
-    let warnings = api.tenants().put_tenants(request).await.map_err(refused)?.into_inner().warnings;
+    let warnings = api.hosting().put_tenants(request).await.map_err(refused)?.into_inner().warnings;
     Ok(Json(json!({ "token": token.map(|token| token.text), "warnings": warnings })))
 }
 
 /// The names of the templates for new tenants.
 pub(crate) async fn templates(State(api): State<Api>) -> Result<Json<Vec<String>>, Failure> {
-    let listed =
-        api.tenant_templates().list_tenant_templates(pb::ListTenantTemplatesRequest {}).await;
+    let listed = api.hosting().list_tenant_templates(pb::ListTenantTemplatesRequest {}).await;
     let templates = listed.map_err(refused)?.into_inner().templates;
     Ok(Json(templates.into_iter().map(|template| template.name).collect()))
 }

@@ -22,7 +22,7 @@ pub(crate) async fn list(
     State(api): State<Api>,
     Query(wanted): Query<Wanted>,
 ) -> Result<Json<Value>, Failure> {
-    let listed = api.projects().list_versions(pb::ByName { name: wanted.service }).await;
+    let listed = api.hosting().list_versions(pb::ByName { name: wanted.service }).await;
     let listed = listed.map_err(refused)?.into_inner();
     let versions = Vec::from_iter(listed.versions.iter().map(|version| {
         json!({
@@ -40,7 +40,7 @@ pub(crate) async fn restore(
     State(api): State<Api>,
     Json(wanted): Json<Wanted>,
 ) -> Result<Json<Value>, Failure> {
-    let restored = api.projects().restore_version(pb::ProjectVersionName::from(wanted)).await;
+    let restored = api.hosting().restore_version(pb::ProjectVersionName::from(wanted)).await;
     Ok(show_saved(restored.map_err(refused)?.get_ref()))
 }
 
@@ -49,7 +49,7 @@ pub(crate) async fn shared(
     State(api): State<Api>,
     Query(wanted): Query<Wanted>,
 ) -> Result<Json<Value>, Failure> {
-    let found = api.projects().get_shared_project(pb::ByName { name: wanted.service }).await;
+    let found = api.hosting().get_shared_project(pb::ByName { name: wanted.service }).await;
     Ok(Json(json!({ "owner": found.map_err(refused)?.get_ref().owner })))
 }
 
@@ -59,6 +59,6 @@ pub(crate) async fn share(
 ) -> Result<Json<Done>, Failure> {
     let mut request = pb::ShareProjectRequest::default();
     (request.service, request.is_shared) = (service, shared);
-    api.projects().share_project(request).await.map_err(refused)?;
+    api.hosting().share_project(request).await.map_err(refused)?;
     Ok(Json(Done { warnings: Vec::new() }))
 }

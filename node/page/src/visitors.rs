@@ -90,7 +90,7 @@ pub(crate) async fn own_download(
 
 /// The author of the service with that ID.
 pub(crate) async fn author_of(api: &Api, service: &str) -> std::result::Result<Author, Failure> {
-    let listed = api.projects().list_visitors(pb::ListVisitorsRequest::default()).await;
+    let listed = api.hosting().list_visitors(pb::ListVisitorsRequest::default()).await;
     let listed = listed.map_err(refused)?.into_inner().visitors;
     let owner = listed.iter().find(|visitor| visitor.services.iter().any(|it| it.id == service));
     Ok(owner.map_or(Author::User, author))
@@ -115,7 +115,7 @@ async fn visitors(
     invitation: String,
 ) -> std::result::Result<pb::ListVisitorsResponse, Failure> {
     let request = pb::ListVisitorsRequest { invitation };
-    Ok(api.projects().list_visitors(request).await.map_err(refused)?.into_inner())
+    Ok(api.hosting().list_visitors(request).await.map_err(refused)?.into_inner())
 }
 
 async fn collect(
@@ -197,7 +197,7 @@ impl Collection {
     }
 
     async fn read(&self, version: pb::ProjectVersionName, author: Author) -> Result<Project> {
-        let found = self.api.projects().get_project(version).await;
+        let found = self.api.hosting().get_project(version).await;
         let found = found.map_err(|status| from_status(&status))?.into_inner();
         let configs = found.configs.into_iter().map(ConfigSpec::try_from);
         let spec = ServiceSpec::try_from(found.spec.unwrap_or_default())?;

@@ -23,7 +23,8 @@ struct Listing {
 }
 
 pub(crate) async fn copies(State(api): State<Api>) -> Result<Json<Value>, Failure> {
-    let here = api.node().info(pb::InfoRequest {}).await.map_err(refused)?.into_inner().node_id;
+    let here =
+        api.node_control().info(pb::InfoRequest {}).await.map_err(refused)?.into_inner().node_id;
     let (here, mut listing) = (here.unwrap_or_default(), ask_nodes(&api).await?);
     let request = pb::ListEarlierCopiesRequest::default();
     if listing.is_local {
@@ -31,7 +32,7 @@ pub(crate) async fn copies(State(api): State<Api>) -> Result<Json<Value>, Failur
         let earlier = api.node().list_local_copies(request).await;
         listing.earlier = earlier.map_err(refused)?.into_inner().copies;
     } else {
-        let mut client = api.volume_moves();
+        let mut client = api.backups();
         let earlier = client.list_earlier_copies(request).await;
         listing.earlier = earlier.map_err(refused)?.into_inner().copies;
         let moves = client.list_volume_moves(pb::ListVolumeMovesRequest::default()).await;

@@ -83,7 +83,7 @@ impl Agent {
         let mut session = connection.stream("Dispatcher/Session", &self.registration).await?;
         let first = pb::SessionMessage::decode(&session.next().await?[..])?;
         jitter.send_replace(first.reconnect_jitter_ns);
-        let _logs = connection.stream("LogBroker/Subscribe", &()).await?;
+        let _logs = connection.stream("Broker/Subscribe", &()).await?;
         tokio::select! {
             ended = follow_jitter(session, jitter) => ended,
             ended = beat(connection, &first.session_id) => ended,

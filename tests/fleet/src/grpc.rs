@@ -38,7 +38,8 @@ impl Connection {
         let mut body = vec![0];
         body.extend(u32::try_from(request.encoded_len())?.to_be_bytes());
         request.encode(&mut body)?;
-        let request = hyper::Request::post(format!("http://managers/skep.v1.{method}"))
+        let path = skep_wire::path_of(method).context("no such method")?;
+        let request = hyper::Request::post(format!("http://managers{path}"))
             .header("content-type", "application/grpc")
             .body(Full::from(body))?;
         let response = self.0.clone().send_request(request).await?;

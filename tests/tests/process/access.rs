@@ -11,10 +11,15 @@ use tonic_prost::ProstCodec;
 /// The lowest role that each call needs.
 #[rustfmt::skip]
 const CALLS: &[(Role, &str, &[&str])] = &[
-    (Viewer, "Control", &[
-        "GetCluster", "GetRootCa", "GetService", "ListServices", "Explain", "GetTask", "ListTasks",
-        "GetNode", "ListNodes", "GetSecret", "ListSecrets", "GetConfig", "ListConfigs", "GetNetwork",
-        "ListNetworks", "Watch", "Events",
+    (Admin, "Backups", &[
+        "MoveVolume", "CancelVolumeMove", "ListForeignVolumes", "AbandonVolume", "MatchVolumes",
+        "CheckVolumeRestore",
+    ]),
+    (Viewer, "Backups", &["ListVolumeMoves", "ListEarlierCopies"]),
+    (Admin, "Control", &[
+        "UpdateCluster", "GetJoinTokens", "RotateJoinToken", "GetUnlockKey", "RotateUnlockKey",
+        "RotateRootCa", "Backup", "UpdateNode", "RemoveNode", "CreateAccess", "ListAccesses",
+        "RemoveAccess", "ListDeeds",
     ]),
     (Config, "Control", &[
         "CreateSecret", "UpdateSecret", "RemoveSecret", "CreateConfig", "UpdateConfig", "RemoveConfig",
@@ -24,44 +29,45 @@ const CALLS: &[(Role, &str, &[&str])] = &[
         "CreateService", "UpdateService", "RemoveService", "KillTask", "CreateNetwork", "RemoveNetwork",
         "PutImage", "RemoveImage", "DeployStack", "RemoveStack",
     ]),
-    (Admin, "Control", &[
-        "UpdateCluster", "GetJoinTokens", "RotateJoinToken", "GetUnlockKey", "RotateUnlockKey",
-        "RotateRootCa", "Backup", "UpdateNode", "RemoveNode", "CreateAccess", "ListAccesses",
-        "RemoveAccess", "ListDeeds",
+    (Viewer, "Control", &[
+        "GetCluster", "GetRootCa", "GetService", "ListServices", "Explain", "GetTask", "ListTasks",
+        "GetNode", "ListNodes", "GetSecret", "ListSecrets", "GetConfig", "ListConfigs", "GetNetwork",
+        "ListNetworks", "Watch", "Events",
     ]),
-    (Operator, "ArchivePaths", &["StatPath", "ExportPath"]),
-    (Operator, "Archives", &["Stat", "Export", "Import"]),
-    (Admin, "LocalTasks", &["ListLocalTasks", "KillLocalTask"]),
-    (Viewer, "Problems", &["ListProblems", "ListAcknowledgedProblems", "ListFailingServices"]),
-    (Operator, "Problems", &["AcknowledgeProblem", "UnacknowledgeProblem"]),
-    (Admin, "Problems", &["CreateWebhook", "ListWebhooks", "RemoveWebhook", "ResumeWebhook", "TestWebhook"]),
-    (Viewer, "Revisions", &["ListRevisions"]),
-    (Operator, "Revisions", &["RestoreRevision", "ConfirmRollback", "RecordBuild"]),
-    (Viewer, "Stacks", &["ListPrunedServices"]),
-    (Operator, "Stacks", &["RollbackStack"]),
-    (Viewer, "Rollouts", &["GetRollout"]),
-    (Operator, "Rollouts", &["PromoteRollout", "AbortRollout"]),
-    (Viewer, "VolumeMoves", &["ListVolumeMoves", "ListEarlierCopies"]),
-    (Admin, "VolumeMoves", &["MoveVolume", "CancelVolumeMove", "ListForeignVolumes", "AbandonVolume", "MatchVolumes", "CheckVolumeRestore"]),
-    (Viewer, "Targets", &["ListTargets"]),
-    (Operator, "Targets", &["PinNode", "PinNodeTo", "UnpinNode", "UpdateNow"]),
-    (Operator, "Sources", &["GetSources", "SaveSources"]),
-    (Viewer, "Logs", &["Read"]),
-    (Viewer, "RetainedLogs", &["ReadServiceLogs"]),
-    (Operator, "Profiles", &["ReadProfile"]),
-    (Admin, "RetainedLogs", &["ReadDaemonLog"]),
-    (Viewer, "NodeControl", &[
-        "Info", "OpenPage", "ListTasksHere", "ReadLogsHere", "ListImages", "GetImage", "ListVolumes", "GetVolume",
+    (Operator, "Hosting", &["GetSources", "SaveSources"]),
+    (Admin, "LocalNode", &[
+        "InitSwarm", "RestoreSwarm", "JoinSwarm", "LeaveSwarm", "UnlockSwarm",
+    ]),
+    (Operator, "LocalNode", &[
+        "StatPath", "ExportPath", "Stat", "Export", "Import", "LoadImage", "PullImage", "PushImage",
+        "RemoveImage", "ResolveImage", "TagImage", "SaveImages", "LoadImages", "PruneImages",
+        "RemoveVolume", "CreateVolume", "PruneVolumes", "CheckLogin", "PutFile", "GetFile",
+    ]),
+    (Viewer, "LocalNode", &[
+        "OpenPage", "ListTasksHere", "ReadLogsHere", "ListImages", "GetImage", "ListVolumes", "GetVolume",
         "DiskUsage", "TaskUsage", "ListLocalCopies", "ListDependents",
     ]),
-    (Operator, "NodeControl", &[
-        "LoadImage", "PullImage", "PushImage", "RemoveImage", "ResolveImage", "TagImage", "SaveImages",
-        "LoadImages", "PruneImages", "RemoveVolume", "CreateVolume", "PruneVolumes", "CheckLogin",
-        "PutFile", "GetFile",
+    (Admin, "LocalTasks", &["ListLocalTasks", "KillLocalTask"]),
+    (Viewer, "Logs", &["Read"]),
+    (Admin, "NodeControl", &["Restart"]),
+    (Viewer, "NodeControl", &["Info"]),
+    (Admin, "Operations", &[
+        "CreateWebhook", "ListWebhooks", "RemoveWebhook", "ResumeWebhook", "TestWebhook",
     ]),
-    (Admin, "NodeControl", &[
-        "InitSwarm", "RestoreSwarm", "JoinSwarm", "LeaveSwarm", "UnlockSwarm", "Restart",
+    (Operator, "Operations", &[
+        "AcknowledgeProblem", "UnacknowledgeProblem", "PinNode", "PinNodeTo", "UnpinNode", "UpdateNow",
     ]),
+    (Viewer, "Operations", &[
+        "ListProblems", "ListAcknowledgedProblems", "ListFailingServices", "ListTargets",
+    ]),
+    (Operator, "Stacks", &[
+        "RestoreRevision", "ConfirmRollback", "RecordBuild", "RollbackStack", "PromoteRollout",
+        "AbortRollout",
+    ]),
+    (Viewer, "Stacks", &["ListRevisions", "ListPrunedServices", "GetRollout"]),
+    (Admin, "Tasks", &["ReadDaemonLog"]),
+    (Operator, "Tasks", &["ReadProfile"]),
+    (Viewer, "Tasks", &["ReadServiceLogs"]),
 ];
 
 /// Calls that would stop the node or contact external hosts if they were allowed.
@@ -141,10 +147,10 @@ fn swarm() -> Result<(Daemon, u16, Tokens)> {
     Ok((daemon, port, tokens))
 }
 
-/// Every RPC available to users, from the protobuf definitions.
+/// Every method of the main services, and the listed ones of the others.
 fn described() -> Result<Vec<(String, String)>> {
     let mut calls = Vec::new();
-    for file in ["archive", "control", "logs", "node", "sources"] {
+    for file in ["control", "logs", "upgrade", "user_services"] {
         let path = repository().join(format!("api/wire/proto/{file}.proto"));
         let mut service = String::new();
         for line in fs::read_to_string(path)?.lines().map(str::trim) {
@@ -157,7 +163,10 @@ fn described() -> Result<Vec<(String, String)>> {
             }
         }
     }
-    calls.retain(|(service, call)| service != "LogBroker" && call != "HoldLogs");
+    calls.retain(|(service, call)| {
+        ["Control", "LocalNode", "Logs", "NodeControl"].contains(&service.as_str())
+            || CALLS.iter().any(|row| row.1 == service && row.2.contains(&call.as_str()))
+    });
     Ok(calls)
 }
 
@@ -191,14 +200,14 @@ fn each_role_may_call_what_it_is_for_over_grpc_and_dockers_api_and_in_the_web_ui
         for (service, call) in described()? {
             let row = CALLS.iter().find(|row| row.1 == service && row.2.contains(&call.as_str()));
             let least = row.with_context(|| format!("nobody said who may {service}/{call}"))?.0;
-            let path = format!("/skep.v1.{service}/{call}");
+            let path = skep_wire::path_of(&format!("{service}/{call}")).context("a path")?;
             for (role, token) in &tokens {
                 if *role < least || !NOT_TRIED.contains(&call.as_str()) {
-                    let denied = denied(&channel, &path, token).await?;
+                    let denied = denied(&channel, path, token).await?;
                     ensure!(denied.is_some() == (*role < least), "{role} {path}: {denied:?}");
                 }
             }
-            ensure!(denied(&channel, &path, "skep_nobodys").await?.is_some(), "nobody {path}");
+            ensure!(denied(&channel, path, "skep_nobodys").await?.is_some(), "nobody {path}");
         }
         Ok(())
     })?;

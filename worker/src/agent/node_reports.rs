@@ -11,12 +11,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use skep_api::{CronOutcome, Id, Node, OrderBy, ReadinessReport, Task, UpdateReadiness};
-use skep_wire::pb::node_reports_client::NodeReportsClient;
-use skep_wire::pb::problems_client::ProblemsClient;
-use skep_wire::pb::projects_client::ProjectsClient;
-use skep_wire::pb::request_reports_client::RequestReportsClient;
-use skep_wire::pb::schedules_client::SchedulesClient;
-use skep_wire::pb::targets_client::TargetsClient;
+use skep_wire::pb::broker_client::BrokerClient;
 use skep_wire::{from_status, pb};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -42,12 +37,12 @@ const REQUEST_ROWS_MAX: usize = 1_000;
 
 /// The node's side of the `NodeReports` and `RequestReports` services.
 pub(crate) struct NodeReports {
-    client: NodeReportsClient<Channel>,
-    requests: RequestReportsClient<Channel>,
-    schedules: SchedulesClient<Channel>,
-    targets: TargetsClient<Channel>,
-    problems: ProblemsClient<Channel>,
-    projects: ProjectsClient<Channel>,
+    client: BrokerClient<Channel>,
+    requests: BrokerClient<Channel>,
+    schedules: BrokerClient<Channel>,
+    targets: BrokerClient<Channel>,
+    problems: BrokerClient<Channel>,
+    projects: BrokerClient<Channel>,
     present: Arc<Present>,
     inventory: Inventory,
     fabric: Arc<Fabric>,
@@ -63,14 +58,14 @@ impl NodeReports {
         present: &Arc<Present>,
     ) -> Self {
         let inventory = Inventory::new(volumes.clone(), node);
-        let client = NodeReportsClient::new(channel.clone());
+        let client = BrokerClient::new(channel.clone());
         Self {
             client,
-            requests: RequestReportsClient::new(channel.clone()),
-            schedules: SchedulesClient::new(channel.clone()),
-            targets: TargetsClient::new(channel.clone()),
-            problems: ProblemsClient::new(channel.clone()),
-            projects: ProjectsClient::new(channel.clone()),
+            requests: BrokerClient::new(channel.clone()),
+            schedules: BrokerClient::new(channel.clone()),
+            targets: BrokerClient::new(channel.clone()),
+            problems: BrokerClient::new(channel.clone()),
+            projects: BrokerClient::new(channel.clone()),
             present: present.clone(),
             inventory,
             fabric: fabric.clone(),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::{Stream, StreamExt};
 use skep_api::{Error, Id, Task, WorkloadKind};
 use skep_runtime::{Console, Output, OutputStream};
-use skep_wire::pb::commands_client::CommandsClient;
+use skep_wire::pb::broker_client::BrokerClient;
 use skep_wire::{from_status, pb};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -57,7 +57,7 @@ impl Attachment {
         let first = pb::CommandOutput { id: task.to_string(), ..Default::default() };
         let _ = sender.try_send(first);
         let call = async {
-            let mut leader = CommandsClient::new(managers);
+            let mut leader = BrokerClient::new(managers);
             let mut received = leader.attach_command(ReceiverStream::new(sent)).await?.into_inner();
             Ok((received.message().await?.and_then(|first| first.start), received))
         };

@@ -35,7 +35,7 @@ fn each_code_has_its_released_name_kind_and_text() {
         assert_eq!(Error::new(Internal, text).code().is_some(), code == ErrorCode::MemberRemoved);
     }
     let denied = |why| Error::new(PermissionDenied, format!("Permission denied: {why}")).code();
-    assert_eq!(denied("there is no call /skep.v1.Stores/List"), Some(ErrorCode::UnknownMethod));
+    assert_eq!(denied("there is no call /skep.v2.Stores/List"), Some(ErrorCode::UnknownMethod));
     assert_eq!(denied("/skep.v1.Transfers/Get is not available to nodes"), None);
     assert_eq!(denied("node a says that b was removed from swarm"), None);
 }

@@ -13,7 +13,7 @@ fn exceeded(limit: usize, unit: &str) -> Error {
 }
 
 fn check(bytes: &[u8]) -> Result<()> {
-    RequestSchema::of("/skep.v1.Control/DeployStack").expect("a known method").check(bytes)
+    RequestSchema::of("/skep.v2.Control/DeployStack").expect("a known method").check(bytes)
 }
 
 #[test]

@@ -248,5 +248,5 @@ fn approve(steps: &[&Step], flags: &RestoreFlags) -> CliResult<bool> {
 async fn status(client: &Client, stack: &str) -> CliResult<pb::RestoreStatus> {
     let mut request = pb::GetRestoreRequest::default();
     stack.clone_into(&mut request.stack);
-    empty_if_denied(client.restores().get_restore(request).await)
+    empty_if_denied(client.backups().get_restore(request).await)
 }

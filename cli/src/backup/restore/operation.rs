@@ -62,7 +62,7 @@ pub(super) async fn run(
         Err(error) => return Err(attempt.cancel(error).await),
     };
     Box::pin(attempt.replace(data, &status)).await.map_err(unfinished)?;
-    let done = client.restores().finish_restore(request).await;
+    let done = client.backups().finish_restore(request).await;
     let mut done = done.map_err(|error| unfinished(error.into()))?.into_inner();
     done.warnings.retain(|warning| !earlier.plan.contains(warning));
     // Otherwise the next seconds would have the restored data and the later code in the backups.
@@ -76,7 +76,7 @@ impl Attempt<'_> {
     async fn status(&self) -> CliResult<pb::RestoreStatus> {
         let mut request = pb::GetRestoreRequest::default();
         (request.stack, request.attempt) = (self.saved.args.name.clone(), self.number);
-        with_leader(|| async { self.client.restores().get_restore(request.clone()).await }).await
+        with_leader(|| async { self.client.backups().get_restore(request.clone()).await }).await
     }
 
     async fn stop_and_save(&self) -> CliResult<pb::RestoreStatus> {
@@ -102,7 +102,7 @@ impl Attempt<'_> {
         let own = names.filter(|name| name.starts_with(&format!("{stack}/"))).collect();
         let mut message = self.message();
         message.undo_ns = self.undo.save(client, own, true).await?.map(|it| it.time.as_nanos());
-        with_leader(|| async { client.restores().record_restore_save(message.clone()).await }).await
+        with_leader(|| async { client.backups().record_restore_save(message.clone()).await }).await
     }
 
     /// The undo is printed first, because the command may not reach its end.
@@ -127,7 +127,7 @@ impl Attempt<'_> {
 
     /// Starts the stack again after `error`, unless an earlier attempt may have replaced data.
     async fn cancel(&self, error: CliError) -> CliError {
-        if self.client.restores().cancel_restore(self.message()).await.is_err() {
+        if self.client.backups().cancel_restore(self.message()).await.is_err() {
             return unfinished(error);
         }
         out::note("The restore is cancelled, and the stack starts again as it was.");
@@ -142,7 +142,7 @@ impl Attempt<'_> {
 }
 
 async fn begin(client: &Client, request: &pb::RestoreStackRequest) -> CliResult<pb::RestoreStatus> {
-    with_leader(|| async { client.restores().begin_restore(request.clone()).await }).await
+    with_leader(|| async { client.backups().begin_restore(request.clone()).await }).await
 }
 
 /// Repeats a call while the leader changes.

@@ -187,7 +187,7 @@ fn warn_of_unpinned(services: &[ServiceSpec]) {
 }
 
 async fn is_tenant(client: &Client, name: &str) -> CliResult<bool> {
-    let listed = client.tenants().list_tenants(pb::ListTenantsRequest::default()).await?;
+    let listed = client.hosting().list_tenants(pb::ListTenantsRequest::default()).await?;
     Ok(listed.into_inner().tenants.iter().flat_map(|tenant| &tenant.stacks).any(|it| it == name))
 }
 
@@ -382,7 +382,7 @@ impl SavedStack<'_> {
     async fn foreign(&self, client: &Client) -> CliResult<BTreeMap<String, String>> {
         let mut request = pb::ListForeignVolumesRequest::default();
         (request.stack, request.services) = (self.args.name.clone(), self.request.services.clone());
-        let listed = client.volume_moves().list_foreign_volumes(request).await?;
+        let listed = client.backups().list_foreign_volumes(request).await?;
         Ok(listed.into_inner().owners.into_iter().collect())
     }
 

@@ -74,7 +74,7 @@ impl VolumePlan {
         (check.volume, check.node) = (name.to_owned(), chosen.id.to_string());
         check.origin = snapshot.node.filter(|_| node.is_none()).map(|it| it.to_string());
         check.services = services.to_vec();
-        client.volume_moves().check_volume_restore(check).await?;
+        client.backups().check_volume_restore(check).await?;
         let copy = copies.iter().find(|copy| copy.node == chosen.id.to_string());
         let intent = if copy.is_some() { VolumeIntent::Replace } else { VolumeIntent::Create };
         let mut users = BTreeSet::new();
@@ -213,7 +213,7 @@ async fn check_owner(client: &Client, snapshot: &Snapshot, name: &str) -> CliRes
     if !matches!(&snapshot.subject, Subject::Volume(original, _) if original == name) {
         return Ok(());
     }
-    let listed = client.tenants().list_tenants(pb::ListTenantsRequest::default()).await?;
+    let listed = client.hosting().list_tenants(pb::ListTenantsRequest::default()).await?;
     for tenant in listed.into_inner().tenants {
         let has_name = tenant.stacks.iter().any(|stack| name.starts_with(&format!("{stack}_")));
         if has_name && snapshot.owner.as_ref() != Some(&tenant.id) {

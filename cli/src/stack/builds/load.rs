@@ -54,7 +54,7 @@ pub(super) async fn load_all(
         let (line, digest) = load(client, &tag, artifact, unchanged).await?;
         let mut request = pb::RecordBuildRequest::default();
         (request.stack, request.name, request.digest) = (stack.to_owned(), tag.clone(), digest);
-        match client.revisions().record_build(request).await {
+        match client.stacks().record_build(request).await {
             Ok(recorded) => drop(pinned.insert(tag, recorded.into_inner().pinned)),
             // A node that is not a manager loads images too.
             Err(status) if stack.is_empty() => {}

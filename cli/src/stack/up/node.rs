@@ -94,7 +94,7 @@ impl Node {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        if client.node().info(pb::InfoRequest {}).await?.get_ref().state == "inactive" {
+        if client.node_control().info(pb::InfoRequest {}).await?.get_ref().state == "inactive" {
             let init = pb::InitSwarmRequest {
                 advertise_addr: LOOPBACK.to_string(),
                 // Any port: no other node joins.
@@ -102,7 +102,7 @@ impl Node {
                 ..Default::default()
             };
             client.node().init_swarm(init).await?;
-            let info = client.node().info(pb::InfoRequest {}).await?.into_inner();
+            let info = client.node_control().info(pb::InfoRequest {}).await?.into_inner();
             self.record.listen_addr = info.managers.into_iter().next();
             self.project.save(&self.record)?;
         } else if self.is_new() {

@@ -9,9 +9,7 @@ use serde::{Deserialize, Serialize};
 use skep_api::{BackupPlan, Error, ErrorKind, Id, Records, Result, StoreRecord, Time};
 use skep_backup::volume::{Flaws, SaveReplaced};
 use skep_backup::{Encryptor, PublicKey};
-use skep_wire::pb::backup_broker_client::BackupBrokerClient;
-use skep_wire::pb::backup_coverage_client::BackupCoverageClient;
-use skep_wire::pb::backup_lineage_client::BackupLineageClient;
+use skep_wire::pb::broker_client::BrokerClient;
 use skep_wire::{from_status, pb};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::Instant;
@@ -35,9 +33,9 @@ const STALL_MAX: Duration = Duration::from_secs(360);
 pub(crate) struct BackupClient(pub(super) Arc<Shared>);
 
 pub(super) struct Shared {
-    pub(super) leader: BackupBrokerClient<Channel>,
-    pub(super) coverage: BackupCoverageClient<Channel>,
-    pub(super) lineage: BackupLineageClient<Channel>,
+    pub(super) leader: BrokerClient<Channel>,
+    pub(super) coverage: BrokerClient<Channel>,
+    pub(super) lineage: BrokerClient<Channel>,
     pub(super) plan: watch::Sender<Option<BackupPlan>>,
     pub(super) void: watch::Sender<BTreeSet<Generation>>,
     pub(super) progress: Mutex<BTreeMap<Id<StoreRecord>, StoreProgress>>,
@@ -92,9 +90,9 @@ struct Call {
 impl BackupClient {
     pub(crate) fn new(managers: &Channel) -> Self {
         Self(Arc::new(Shared {
-            leader: BackupBrokerClient::new(managers.clone()),
-            coverage: BackupCoverageClient::new(managers.clone()),
-            lineage: BackupLineageClient::new(managers.clone()),
+            leader: BrokerClient::new(managers.clone()),
+            coverage: BrokerClient::new(managers.clone()),
+            lineage: BrokerClient::new(managers.clone()),
             plan: watch::Sender::new(None),
             void: watch::Sender::new(BTreeSet::new()),
             progress: Mutex::default(),

@@ -20,8 +20,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use skep_api::{BackupPlan, Id, Node, StoreRecord, StoreTable, Tombstone};
-use skep_wire::pb::store_broker_client::StoreBrokerClient;
-use skep_wire::pb::store_reports_client::StoreReportsClient;
+use skep_wire::pb::broker_client::BrokerClient;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::Channel;
 
@@ -38,10 +37,10 @@ pub struct NodeStores {
     node: Id<Node>,
     home: Arc<Home>,
     mesh: Option<Arc<dyn Mesh>>,
-    managers: StoreBrokerClient<Channel>,
+    managers: BrokerClient<Channel>,
     catalog: Arc<Catalog>,
     replicas: Arc<Replicas>,
-    reports: tokio::sync::Mutex<StoreReportsClient<Channel>>,
+    reports: tokio::sync::Mutex<BrokerClient<Channel>>,
     volumes: Arc<dyn Volumes>,
     backups: BackupClient,
     backup_reporter: Reporter,
@@ -65,8 +64,8 @@ impl NodeStores {
             node: host.node,
             mesh: host.mesh,
             catalog: Catalog::open(host.node, &home, &host.volumes),
-            reports: StoreReportsClient::new(host.managers.clone()).into(),
-            managers: StoreBrokerClient::new(host.managers),
+            reports: BrokerClient::new(host.managers.clone()).into(),
+            managers: BrokerClient::new(host.managers),
             volumes: host.volumes,
             _uploaders: backup::start(&home, &replicas, &client),
             backup_reporter: Reporter::new(client.clone()),

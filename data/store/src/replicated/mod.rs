@@ -58,7 +58,7 @@ use skep_api::{
 use skep_data_core::member::Disk;
 use skep_replication::Term;
 use skep_runtime::StoreResult;
-use skep_wire::pb::store_group_reports_client::StoreGroupReportsClient;
+use skep_wire::pb::broker_client::BrokerClient;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -85,7 +85,7 @@ pub(crate) struct Replicas {
     node: Id<Node>,
     root: PathBuf,
     mesh: Option<Arc<dyn Mesh>>,
-    managers: StoreGroupReportsClient<Channel>,
+    managers: BrokerClient<Channel>,
     volumes: Arc<dyn Volumes>,
     /// Serves the mounted stores.
     pub(crate) home: Arc<Home>,
@@ -124,7 +124,7 @@ impl Replicas {
         let replicas = Arc::new(Self {
             node: host.node,
             mesh: host.mesh.clone(),
-            managers: StoreGroupReportsClient::new(host.managers.clone()),
+            managers: BrokerClient::new(host.managers.clone()),
             volumes: host.volumes.clone(),
             home: Home::disposable(root.join("serving"), host.disk_reserve, host.tenants.clone()),
             root,

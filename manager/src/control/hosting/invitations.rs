@@ -233,9 +233,8 @@ fn certificates(text: &str) -> Result<String> {
     Ok(bare.map(|block| pem::encode(&block).replace('\r', "")).collect())
 }
 
-#[skep_async_impl::async_impl]
-impl pb::invitations_server::Invitations for Control {
-    async fn create_invitation(
+impl Control {
+    pub(crate) async fn create_invitation(
         &self,
         request: Request<pb::CreateInvitationRequest>,
     ) -> RpcResult<pb::CreateInvitationResponse> {
@@ -243,7 +242,7 @@ impl pb::invitations_server::Invitations for Control {
         answer(Box::pin(control.0.create_invitation(request.into_inner(), &[])).await)
     }
 
-    async fn list_invitations(
+    pub(crate) async fn list_invitations(
         &self,
         request: Request<pb::ListInvitationsRequest>,
     ) -> RpcResult<pb::ListInvitationsResponse> {
@@ -257,7 +256,10 @@ impl pb::invitations_server::Invitations for Control {
         answer(Ok(pb::ListInvitationsResponse { invitations }))
     }
 
-    async fn remove_invitation(&self, request: Request<pb::ByName>) -> RpcResult<pb::Removed> {
+    pub(crate) async fn remove_invitation(
+        &self,
+        request: Request<pb::ByName>,
+    ) -> RpcResult<pb::Removed> {
         let control = self.current_for_caller(request.extensions(), "RemoveInvitation").await?;
         let name = request.into_inner().name;
         let removed = control.0.write(|view, _| {
@@ -268,7 +270,7 @@ impl pb::invitations_server::Invitations for Control {
         answer(removed.await)
     }
 
-    async fn update_invitation(
+    pub(crate) async fn update_invitation(
         &self,
         request: Request<pb::UpdateInvitationRequest>,
     ) -> RpcResult<pb::UpdateInvitationResponse> {
@@ -276,7 +278,7 @@ impl pb::invitations_server::Invitations for Control {
         answer(Box::pin(control.0.change_invitation(request.into_inner(), LinkChange::Keep)).await)
     }
 
-    async fn close_invitation(
+    pub(crate) async fn close_invitation(
         &self,
         request: Request<pb::ByName>,
     ) -> RpcResult<pb::UpdateInvitationResponse> {
@@ -286,7 +288,7 @@ impl pb::invitations_server::Invitations for Control {
         answer(Box::pin(control.0.change_invitation(update, LinkChange::Close)).await)
     }
 
-    async fn renew_invitation(
+    pub(crate) async fn renew_invitation(
         &self,
         request: Request<pb::RenewInvitationRequest>,
     ) -> RpcResult<pb::UpdateInvitationResponse> {
@@ -297,14 +299,14 @@ impl pb::invitations_server::Invitations for Control {
         answer(Box::pin(control.0.change_invitation(update, LinkChange::Renew(link))).await)
     }
 
-    async fn preview_invitation(
+    pub(crate) async fn preview_invitation(
         &self,
         request: Request<pb::InvitationToken>,
     ) -> RpcResult<pb::InvitationPreview> {
         answer(self.0.preview_invitation(request.get_ref()).await)
     }
 
-    async fn accept_invitation(
+    pub(crate) async fn accept_invitation(
         &self,
         request: Request<pb::AcceptInvitationRequest>,
     ) -> RpcResult<pb::AcceptedInvitation> {

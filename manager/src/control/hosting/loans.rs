@@ -3,24 +3,23 @@
 use skep_api::{Error, Result};
 use skep_manager_core::hosting::{Invitation, Loan};
 use skep_wire::pb;
-use skep_wire::pb::loans_server::{Loans, LoansServer};
 use tokio::sync::Mutex;
 use tonic::Request;
 
 use crate::control::Control;
 use crate::response::{RpcResult, answer};
 
-pub(super) struct LoanService {
+pub(crate) struct LoanService {
     control: Control,
     /// Requests wait here, so that a user's write waits for at most one of them.
     queue: Mutex<()>,
 }
 
-pub(super) fn server(control: Control) -> LoansServer<LoanService> {
-    LoansServer::new(LoanService { control, queue: Mutex::default() })
-}
-
 impl LoanService {
+    pub(crate) fn new(control: Control) -> Self {
+        Self { control, queue: Mutex::default() }
+    }
+
     async fn spend(
         &self,
         request: Request<pb::SpendRequestRequest>,
@@ -43,9 +42,8 @@ impl LoanService {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl Loans for LoanService {
-    async fn create_lending_invitation(
+impl LoanService {
+    pub(crate) async fn create_lending_invitation(
         &self,
         request: Request<pb::CreateLendingInvitationRequest>,
     ) -> RpcResult<pb::CreateInvitationResponse> {
@@ -57,7 +55,7 @@ impl Loans for LoanService {
         )
     }
 
-    async fn update_loan(
+    pub(crate) async fn update_loan(
         &self,
         request: Request<pb::UpdateLoanRequest>,
     ) -> RpcResult<pb::UpdateLoanResponse> {
@@ -74,7 +72,10 @@ impl Loans for LoanService {
         answer(written.await)
     }
 
-    async fn get_loan(&self, request: Request<pb::ByName>) -> RpcResult<pb::GetLoanResponse> {
+    pub(crate) async fn get_loan(
+        &self,
+        request: Request<pb::ByName>,
+    ) -> RpcResult<pb::GetLoanResponse> {
         let control = self.control.current_for_caller(request.extensions(), "GetLoan").await?;
         let (view, name) = (control.view(), request.into_inner().name);
         let mut response = pb::GetLoanResponse::default();
@@ -89,7 +90,7 @@ impl Loans for LoanService {
         answer(Invitation::named(&view, &name).map(|_| response))
     }
 
-    async fn spend_request(
+    pub(crate) async fn spend_request(
         &self,
         request: Request<pb::SpendRequestRequest>,
     ) -> RpcResult<pb::SpendRequestResponse> {

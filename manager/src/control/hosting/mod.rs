@@ -15,29 +15,11 @@ use tonic::Request;
 use tonic::service::Routes;
 
 pub(super) use self::deletions::blocked_deletions;
+pub(crate) use self::loans::LoanService;
 pub(super) use self::rates::AcceptRates;
 use super::{Control, Inner};
 use crate::images::hold_by_most;
 use crate::response::{RpcResult, answer};
-
-impl Control {
-    /// The services of this module, the editor and revisions, without a fallback.
-    pub(crate) fn hosting_routes(&self) -> axum::Router {
-        let expiries = pb::stack_expiries_server::StackExpiriesServer::new(self.clone());
-        let sources = pb::sources_server::SourcesServer::new(self.clone());
-        let projects = pb::projects_server::ProjectsServer::new(self.clone());
-        Routes::new(pb::invitations_server::InvitationsServer::new(self.clone()))
-            .add_service(pb::tenant_templates_server::TenantTemplatesServer::new(self.clone()))
-            .add_service(pb::shared_images_server::SharedImagesServer::new(self.clone()))
-            .add_service(loans::server(self.clone()))
-            .add_service(expiries.max_decoding_message_size(MESSAGE_BYTES_MAX))
-            .add_service(sources.max_decoding_message_size(MESSAGE_BYTES_MAX))
-            .add_service(projects.max_decoding_message_size(MESSAGE_BYTES_MAX))
-            .add_service(pb::revisions_server::RevisionsServer::new(self.clone()))
-            .into_axum_router()
-            .reset_fallback()
-    }
-}
 
 impl Inner {
     /// The caller's rights, if it is a provisioner.
@@ -102,9 +84,8 @@ pub(super) fn proof(bytes: &[u8]) -> Result<Digest> {
     bytes.try_into().map(Digest).map_err(|_| Error::invalid("a proof has 32 bytes"))
 }
 
-#[skep_async_impl::async_impl]
-impl pb::tenant_templates_server::TenantTemplates for Control {
-    async fn put_tenant_template(
+impl Control {
+    pub(crate) async fn put_tenant_template(
         &self,
         request: Request<pb::PutTenantTemplateRequest>,
     ) -> RpcResult<pb::TenantTemplate> {
@@ -112,7 +93,7 @@ impl pb::tenant_templates_server::TenantTemplates for Control {
         answer(control.0.put_template(request.into_inner()).await)
     }
 
-    async fn list_tenant_templates(
+    pub(crate) async fn list_tenant_templates(
         &self,
         request: Request<pb::ListTenantTemplatesRequest>,
     ) -> RpcResult<pb::ListTenantTemplatesResponse> {
@@ -129,7 +110,10 @@ impl pb::tenant_templates_server::TenantTemplates for Control {
         answer(Ok(pb::ListTenantTemplatesResponse { templates: templates.collect() }))
     }
 
-    async fn remove_tenant_template(&self, request: Request<pb::ByName>) -> RpcResult<pb::Removed> {
+    pub(crate) async fn remove_tenant_template(
+        &self,
+        request: Request<pb::ByName>,
+    ) -> RpcResult<pb::Removed> {
         let control = self.current_for_caller(request.extensions(), "RemoveTenantTemplate").await?;
         let name = request.into_inner().name;
         let removed =
@@ -138,9 +122,8 @@ impl pb::tenant_templates_server::TenantTemplates for Control {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::shared_images_server::SharedImages for Control {
-    async fn share_image(
+impl Control {
+    pub(crate) async fn share_image(
         &self,
         request: Request<pb::ShareImageRequest>,
     ) -> RpcResult<pb::ListSharedImagesResponse> {
@@ -149,7 +132,7 @@ impl pb::shared_images_server::SharedImages for Control {
         answer(shared.map(|()| control.0.shared_images()))
     }
 
-    async fn list_shared_images(
+    pub(crate) async fn list_shared_images(
         &self,
         request: Request<pb::ListSharedImagesRequest>,
     ) -> RpcResult<pb::ListSharedImagesResponse> {
@@ -158,9 +141,8 @@ impl pb::shared_images_server::SharedImages for Control {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::stack_expiries_server::StackExpiries for Control {
-    async fn deploy_expiring_stack(
+impl Control {
+    pub(crate) async fn deploy_expiring_stack(
         &self,
         request: Request<pb::DeployExpiringStackRequest>,
     ) -> RpcResult<pb::DeployStackResponse> {
@@ -171,7 +153,7 @@ impl pb::stack_expiries_server::StackExpiries for Control {
         control.0.deploy_from(&metadata, deploy.unwrap_or_default(), Some(&expires)).await
     }
 
-    async fn list_stack_expiries(
+    pub(crate) async fn list_stack_expiries(
         &self,
         request: Request<pb::ListStackExpiriesRequest>,
     ) -> RpcResult<pb::ListStackExpiriesResponse> {

@@ -10,11 +10,8 @@ use super::{StoreService, chunks, home, info, ready_node};
 use crate::response::{Messages, RpcResult, answer};
 use crate::store_jobs::{Job, RunningJob};
 
-#[skep_async_impl::async_impl]
-impl pb::store_catalog_server::StoreCatalog for StoreService {
-    type ExportStorePagesStream = Messages<pb::StoreChunk>;
-
-    async fn list_store_details(
+impl StoreService {
+    pub(crate) async fn list_store_details(
         &self,
         request: Request<pb::ListStoresRequest>,
     ) -> RpcResult<pb::StoreDetailsList> {
@@ -22,16 +19,16 @@ impl pb::store_catalog_server::StoreCatalog for StoreService {
         answer(Ok(pb::StoreDetailsList { stores: this.list().await }))
     }
 
-    async fn export_store_pages(
+    pub(crate) async fn export_store_pages(
         &self,
         request: Request<pb::StoreByName>,
-    ) -> RpcResult<Self::ExportStorePagesStream> {
+    ) -> RpcResult<Messages<pb::StoreChunk>> {
         let this = self.called(request.extensions(), "ExportStorePages").await?;
         let (_, record) = this.find(&request.get_ref().name).map_err(|e| to_status(&e))?;
         answer(this.send_pages(record, None).await.map(|job| chunks(job).boxed()))
     }
 
-    async fn create_empty_store(
+    pub(crate) async fn create_empty_store(
         &self,
         request: Request<pb::PlaceStoreRequest>,
     ) -> RpcResult<pb::StoreInfo> {
@@ -39,7 +36,7 @@ impl pb::store_catalog_server::StoreCatalog for StoreService {
         answer(this.create_empty(request.into_inner()).await)
     }
 
-    async fn move_store(
+    pub(crate) async fn move_store(
         &self,
         request: Request<pb::PlaceStoreRequest>,
     ) -> RpcResult<pb::StoreInfo> {
@@ -47,7 +44,7 @@ impl pb::store_catalog_server::StoreCatalog for StoreService {
         answer(this.move_named(request.into_inner()).await)
     }
 
-    async fn adopt_store(
+    pub(crate) async fn adopt_store(
         &self,
         request: Request<pb::AdoptStoreRequest>,
     ) -> RpcResult<pb::StoreInfo> {

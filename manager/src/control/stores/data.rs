@@ -5,7 +5,6 @@ use prost::Message;
 use skep_api::{Error, ErrorKind, Result, StoreRecord};
 use skep_manager_core::{StoreName, View, note_action};
 use skep_wire::pb::access_store::Access;
-use skep_wire::pb::store_data_server::{StoreData, StoreDataServer};
 use skep_wire::{STORE_DATA_BYTES_MAX, pb, to_status};
 use tonic::{Request, Response, Status};
 
@@ -13,33 +12,38 @@ use super::{StoreService, ready_node};
 use crate::response::{Messages, RpcResult};
 use crate::store_jobs::{Job, RunningJob};
 
-#[skep_async_impl::async_impl]
-impl StoreData for StoreService {
-    type RunSqlStream = Messages<pb::SqlOutput>;
-    type ListKeysStream = Messages<pb::StoreKeys>;
-
-    async fn run_sql(&self, request: Request<pb::RunSqlRequest>) -> RpcResult<Self::RunSqlStream> {
+impl StoreService {
+    pub(crate) async fn run_sql(
+        &self,
+        request: Request<pb::RunSqlRequest>,
+    ) -> RpcResult<Messages<pb::SqlOutput>> {
         let this = self.called(request.extensions(), "RunSql").await?;
         let pb::RunSqlRequest { store, script } = request.into_inner();
         Ok(Response::new(this.access(&store, Access::Sql(script)).await?))
     }
 
-    async fn get_key(&self, request: Request<pb::GetKeyRequest>) -> RpcResult<pb::StoreValue> {
+    pub(crate) async fn get_key(
+        &self,
+        request: Request<pb::GetKeyRequest>,
+    ) -> RpcResult<pb::StoreValue> {
         let this = self.called(request.extensions(), "GetKey").await?;
         let pb::GetKeyRequest { store, key } = request.into_inner();
         only(this.access(&store, Access::Get(key)).await?).await
     }
 
-    async fn set_key(&self, request: Request<pb::SetKeyRequest>) -> RpcResult<pb::SetKeyResponse> {
+    pub(crate) async fn set_key(
+        &self,
+        request: Request<pb::SetKeyRequest>,
+    ) -> RpcResult<pb::SetKeyResponse> {
         let this = self.called(request.extensions(), "SetKey").await?;
         let pb::SetKeyRequest { store, key, value } = request.into_inner();
         only(this.access(&store, Access::Set(pb::StoreEntry { key, value })).await?).await
     }
 
-    async fn list_keys(
+    pub(crate) async fn list_keys(
         &self,
         request: Request<pb::ListKeysRequest>,
-    ) -> RpcResult<Self::ListKeysStream> {
+    ) -> RpcResult<Messages<pb::StoreKeys>> {
         let this = self.called(request.extensions(), "ListKeys").await?;
         let pb::ListKeysRequest { store, prefix } = request.into_inner();
         Ok(Response::new(this.access(&store, Access::List(prefix)).await?))
@@ -47,10 +51,6 @@ impl StoreData for StoreService {
 }
 
 impl StoreService {
-    pub(crate) fn data_server(self) -> StoreDataServer<Self> {
-        StoreDataServer::new(self).max_decoding_message_size(STORE_DATA_BYTES_MAX)
-    }
-
     async fn access<M: Message + Default + 'static>(
         &self,
         store: &str,

@@ -179,9 +179,8 @@ impl StoreService {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::store_replication_server::StoreReplication for StoreService {
-    async fn get_store_group(
+impl StoreService {
+    pub(crate) async fn get_store_group(
         &self,
         request: Request<pb::GetStoreGroupRequest>,
     ) -> RpcResult<pb::StoreGroupInfo> {
@@ -197,7 +196,7 @@ impl pb::store_replication_server::StoreReplication for StoreService {
         answer(Ok(pb::StoreGroupInfo { members, stores: stores.collect() }))
     }
 
-    async fn recover_stores(
+    pub(crate) async fn recover_stores(
         &self,
         request: Request<pb::RecoverStoresRequest>,
     ) -> RpcResult<pb::RecoverStoresResponse> {
@@ -206,9 +205,8 @@ impl pb::store_replication_server::StoreReplication for StoreService {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::store_group_reports_server::StoreGroupReports for StoreService {
-    async fn report_store_group(
+impl StoreService {
+    pub(crate) async fn report_store_group(
         &self,
         request: Request<pb::StoreGroupStatus>,
     ) -> RpcResult<pb::StoreGroupRevision> {
@@ -230,7 +228,7 @@ impl pb::store_group_reports_server::StoreGroupReports for StoreService {
         answer(recorded.await)
     }
 
-    async fn report_replicated_stores(
+    pub(crate) async fn report_replicated_stores(
         &self,
         request: Request<pb::StoreReport>,
     ) -> RpcResult<pb::StoreReportResponse> {
@@ -246,7 +244,7 @@ impl pb::store_group_reports_server::StoreGroupReports for StoreService {
         answer(taken.await)
     }
 
-    async fn report_group_copy(
+    pub(crate) async fn report_group_copy(
         &self,
         request: Request<pb::StoreReport>,
     ) -> RpcResult<pb::StoreReportResponse> {

@@ -18,9 +18,8 @@ const EARLIER_IDS_MAX: usize = 8;
 /// Attempts to record a report while other writes change the same records.
 const ATTEMPTS_MAX: usize = 5;
 
-#[skep_async_impl::async_impl]
-impl pb::store_reports_server::StoreReports for StoreService {
-    async fn report_stores(
+impl StoreService {
+    pub(crate) async fn report_stores(
         &self,
         request: Request<pb::StoreReport>,
     ) -> RpcResult<pb::StoreReportResponse> {

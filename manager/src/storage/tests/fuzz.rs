@@ -80,7 +80,7 @@ fn fuzz_tokens_and_keys() {
 
 #[test]
 fn fuzz_requests() {
-    let schema = RequestSchema::of("/skep.v1.Control/DeployStack").expect("a known method");
+    let schema = RequestSchema::of("/skep.v2.Control/DeployStack").expect("a known method");
     let services = vec![rewritten().spec.as_ref().into()];
     let request = pb::DeployStackRequest { services, ..Default::default() };
     skep_fuzz::bytes(&[request.encode_to_vec()], |bytes| {

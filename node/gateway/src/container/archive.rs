@@ -50,7 +50,7 @@ pub(crate) async fn get(
     let target = Target::find(&api, &name, path(&params)?).await?;
     let stat = target.header();
     let request = pb::ExportPathRequest { location: Some(target.location), name: target.name };
-    let mut chunks = api.archive_paths().export_path(request).await?.into_inner();
+    let mut chunks = api.node().export_path(request).await?.into_inner();
     let first = chunks.message().await?;
     // A later error aborts the response: Go accepts an archive that ends between two entries.
     let data = stream::iter(first.map(Ok)).chain(chunks).map_ok(move |chunk| {
@@ -85,7 +85,7 @@ async fn extract(api: &Api, name: &str, params: &Params, body: &mut Body) -> Res
     let first = pb::ArchiveImportChunk { location, ..Default::default() };
     let (sender, mut receiver) = mpsc::channel(1);
     let chunks = stream::iter([first]).chain(stream::poll_fn(move |cx| receiver.poll_recv(cx)));
-    let mut archives = api.archives();
+    let mut archives = api.node();
     let (import, upload) = (pin!(archives.import(chunks)), pin!(forward(body, sender)));
     match select(import, upload).await {
         Either::Left((result, _)) => result?,
@@ -136,7 +136,7 @@ impl Target {
             path: path.to_owned(),
             ..Default::default()
         };
-        let stat = match api.archive_paths().stat_path(at(path)).await.map_err(Failure::from) {
+        let stat = match api.node().stat_path(at(path)).await.map_err(Failure::from) {
             Err(failure) if failure.is_not_found() => {
                 let message = format!("Could not find the file {path} in container {container}");
                 return Err(Failure::new(StatusCode::NOT_FOUND, message));

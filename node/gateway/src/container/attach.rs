@@ -114,7 +114,7 @@ impl Attached {
             (pb::TaskStreamStart::default(), pb::TaskAttachment::default());
         attach.has_input = has_input;
         (start.target, start.attach) = (task.service.to_string(), Some(attach));
-        let opened = TaskStream::open(api.task_streams(), start).await;
+        let opened = TaskStream::open(api.tasks(), start).await;
         let stream = opened.map_err(|status| Failure::from(status).with_hint_in_message())?;
         let input = match (has_input, settings.has_terminal) {
             (false, _) => Input::Nothing,

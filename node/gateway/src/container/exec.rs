@@ -201,7 +201,7 @@ impl Exec {
             (cmd, env, working_dir, tty);
         (start.target, start.command, start.is_check) =
             (self.task.to_string(), Some(command), is_check);
-        TaskStream::open(api.task_streams(), start).await.map_err(|status| {
+        TaskStream::open(api.tasks(), start).await.map_err(|status| {
             let is_conflict = status.code() == tonic::Code::FailedPrecondition;
             let failure = Failure::from(status).with_hint_in_message();
             if is_conflict { failure.with_status(StatusCode::CONFLICT) } else { failure }

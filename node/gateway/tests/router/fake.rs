@@ -7,6 +7,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use skep_wire::pb;
 use skep_wire::pb::control_server::{Control, ControlServer};
+use skep_wire::pb::local_node_server::{LocalNode, LocalNodeServer};
 use skep_wire::pb::node_control_server::{NodeControl, NodeControlServer};
 use tokio_stream::Stream;
 use tonic::transport::{Channel, Endpoint, Server};
@@ -70,7 +71,8 @@ impl Fake {
         let incoming = tokio_stream::once(Ok::<_, std::io::Error>(server));
         let server = Server::builder()
             .add_service(ControlServer::new(self.clone()))
-            .add_service(NodeControlServer::new(self));
+            .add_service(NodeControlServer::new(self.clone()))
+            .add_service(LocalNodeServer::new(self));
         tokio::spawn(server.serve_with_incoming(incoming));
         let mut client = Some(client);
         Endpoint::from_static("http://fake").connect_with_connector_lazy(tower::service_fn(
@@ -431,8 +433,15 @@ serves! {
 
 serves! {
     NodeControl:
+    answers { info(InfoRequest) -> InfoResponse }
+    writes {}
+    refuses { restart(pb::RestartRequest) -> pb::RestartResponse }
+    streams {}
+}
+
+serves! {
+    LocalNode:
     answers {
-        info(InfoRequest) -> InfoResponse,
         init_swarm(InitSwarmRequest) -> InitSwarmResponse,
         join_swarm(JoinSwarmRequest) -> JoinSwarmResponse,
         leave_swarm(LeaveSwarmRequest) -> LeaveSwarmResponse,
@@ -463,7 +472,12 @@ serves! {
         pull_image(pb::PullImageRequest) -> Self::PullImageStream,
         push_image(pb::PushImageRequest) -> Self::PushImageStream,
         get_volume(pb::VolumeByName) -> pb::Volume,
-        restart(pb::RestartRequest) -> pb::RestartResponse,
+        stat(pb::ArchiveLocation) -> pb::ArchiveStat,
+        export(pb::ArchiveLocation) -> Self::ExportStream,
+        import(Streaming<pb::ArchiveImportChunk>) -> pb::ArchiveImported,
+        stat_path(pb::ArchiveLocation) -> pb::PathStat,
+        export_path(pb::ExportPathRequest) -> Self::ExportPathStream,
+        list_local_stores(pb::ListHeldStores) -> pb::StoreFilesList,
         open_page(pb::OpenPageRequest) -> pb::OpenPageResponse,
         list_tasks_here(pb::ListTasksHereRequest) -> pb::ListTasksHereResponse,
         read_logs_here(pb::LogsRequest) -> Self::ReadLogsHereStream,
@@ -473,6 +487,8 @@ serves! {
     streams {
         PullImageStream = ImageProgress, PushImageStream = ImageProgress, SaveImagesStream = Chunk,
         GetFileStream = Chunk,
+        ExportStream = ArchiveExportChunk,
+        ExportPathStream = ArchiveExportChunk,
         ReadLogsHereStream = LogsMessage,
     }
 }

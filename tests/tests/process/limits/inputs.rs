@@ -236,7 +236,7 @@ fn grpc(node: &Node, request: EncodedStack) -> Result<Refusal> {
         let mut client = tonic::client::Grpc::new(channel);
         client.ready().await?;
         let codec = tonic_prost::ProstCodec::<_, pb::DeployStackResponse>::default();
-        let path = "/skep.v1.Control/DeployStack".parse()?;
+        let path = "/skep.v2.Control/DeployStack".parse()?;
         let response = client.unary(tonic::Request::new(request), path, codec).await;
         Ok(response.err().map(|status| status.message().to_owned()))
     })

@@ -29,104 +29,73 @@ enum Rule {
 /// The rule for each method. A method that is missing here fails the test.
 #[rustfmt::skip]
 const RULES: &[(Rule, &str, &str)] = &[
-    (Owned, "ArchivePaths", "StatPath ExportPath"),
-    (Owned, "Archives", "Stat Export Import"),
-    (Closed, "BackupBroker", "UploadBackup ReportBackups"),
-    (Closed, "BackupCoverage", "FollowBackup ReportCoverage CompareVolume TuneBackups"),
-    (Closed, "Restores", "GetRestore BeginRestore RecordRestoreSave CancelRestore FinishRestore"),
-    (Closed, "BackupLineage", "DeclareOrigin GetLineage AcceptBranch RecordProofs ReportFlaws SaveData"),
-    (Closed, "BackupPeers", "CheckBackupDirectory"),
-    (Closed, "Backups", "EnableBackups DisableBackups RequestBackup GetBackupStatus ListBackupObjects
-        ReadBackupObject AdvanceRebuild RestoreVolume RetireOriginal"),
-    (Closed, "Blobs", "Get Hold"),
+    (Closed, "Backups", "FollowBackup TuneBackups GetRestore BeginRestore RecordRestoreSave CancelRestore
+        FinishRestore GetLineage AcceptBranch RecordProofs SaveData EnableBackups DisableBackups
+        RequestBackup GetBackupStatus ListBackupObjects ReadBackupObject AdvanceRebuild RestoreVolume
+        RetireOriginal MoveVolume CancelVolumeMove ListVolumeMoves ListEarlierCopies ListForeignVolumes
+        AbandonVolume MatchVolumes CheckVolumeRestore"),
+    (Closed, "Broker", "UploadBackup ReportBackups ReportCoverage CompareVolume DeclareOrigin ReportFlaws
+        AttachCommand SpendRequest Subscribe Publish ReportVolumes ReportBusyTasks ReportRequests
+        ListOwnCopies CheckVolumeRemoval ListVolumeDependents ReportFaults ReportWrittenFiles HoldLogs
+        CreateStore RunJob ReportStoreGroup ReportReplicatedStores ReportGroupCopy ReportStores ReportRuns
+        ReportReadiness ReportResuming ReportCronOutcomes"),
     (Closed, "Ca", "Issue"),
     (Filtered, "Ca", "GetRoot"),
-    (Closed, "Calendar", "AcceptTime"),
-    (Closed, "Certificates", "RenewCertificate"),
-    (Filtered, "Certificates", "GetLocalCa"),
-    (Closed, "Commands", "AttachCommand"),
-    (Owned, "Commands", "RunCommand"),
     (Closed, "Control", "UpdateCluster GetJoinTokens RotateJoinToken GetUnlockKey RotateUnlockKey
         RotateRootCa Backup UpdateNode RemoveNode CreateAccess ListAccesses RemoveAccess ListDeeds"),
-    (Owned, "Control", "CreateService UpdateService RemoveService GetService Explain GetTask KillTask
-        GetNode CreateSecret GetSecret UpdateSecret RotateSecret RemoveSecret CreateConfig GetConfig
-        UpdateConfig RotateConfig RemoveConfig CreateNetwork GetNetwork RemoveNetwork PutImage
-        RemoveImage DeployStack RemoveStack"),
-    (Filtered, "Control", "GetCluster GetRootCa ListServices ListTasks ListNodes ListSecrets
-        ListConfigs ListNetworks Watch Events"),
+    (Filtered, "Control", "GetCluster GetRootCa ListServices ListTasks ListNodes ListSecrets ListConfigs
+        ListNetworks Watch Events"),
+    (Owned, "Control", "CreateService UpdateService RemoveService GetService Explain GetTask KillTask GetNode
+        CreateSecret GetSecret UpdateSecret RotateSecret RemoveSecret CreateConfig GetConfig UpdateConfig
+        RotateConfig RemoveConfig CreateNetwork GetNetwork RemoveNetwork PutImage RemoveImage DeployStack
+        RemoveStack"),
     (Closed, "Dispatcher", "Session Heartbeat Assign UpdateTaskStatus TellUse Goodbye"),
-    (Closed, "Enrolment", "CreateNamedToken ListNamedTokens RemoveNamedToken ListJoins ApproveJoin RejectJoin"),
-    (Closed, "Invitations", "CreateInvitation ListInvitations RemoveInvitation UpdateInvitation
-        CloseInvitation RenewInvitation"),
-    (Owned, "Invitations", "PreviewInvitation AcceptInvitation"),
-    (Closed, "Loans", "CreateLendingInvitation UpdateLoan GetLoan SpendRequest"),
-    (Closed, "LocalTasks", "ListLocalTasks KillLocalTask"),
-    (Closed, "LocalStores", "ListLocalStores"),
-    (Closed, "LogBroker", "Subscribe Publish"),
-    (Owned, "Logs", "Read"),
-    (Closed, "ManagerClock", "ReadClock"),
-    (Closed, "NodeControl", "InitSwarm RestoreSwarm JoinSwarm LeaveSwarm UnlockSwarm Restart
+    (Closed, "Hosting", "CreateInvitation ListInvitations RemoveInvitation UpdateInvitation CloseInvitation
+        RenewInvitation CreateLendingInvitation UpdateLoan GetLoan ShareImage PutTenantTemplate
+        ListTenantTemplates RemoveTenantTemplate PutTenants RemoveTenant UpdateTenantDefaults"),
+    (Filtered, "Hosting", "ListVisitors ListSharedImages ListTenants GetTenantUsage"),
+    (Owned, "Hosting", "PreviewInvitation AcceptInvitation GetProject ListVersions RestoreVersion SaveProject
+        ShareProject GetSharedProject ListLentUpstreams ListWrittenFiles GetSources SaveSources"),
+    (Closed, "LocalNode", "ListLocalStores InitSwarm RestoreSwarm JoinSwarm LeaveSwarm UnlockSwarm
         ListTasksHere ReadLogsHere PullImage PushImage TagImage SaveImages LoadImages PruneImages
         CreateVolume PruneVolumes DiskUsage TaskUsage"),
-    (Owned, "NodeControl", "PutFile GetFile"),
-    (Owned, "NodeControl", "LoadImage GetImage RemoveImage ResolveImage GetVolume RemoveVolume CheckLogin"),
-    (Filtered, "NodeControl", "Info OpenPage ListImages ListVolumes ListLocalCopies ListDependents"),
-    (Closed, "NodeReports", "ReportVolumes ReportBusyTasks"),
-    (Closed, "RequestReports", "ReportRequests"),
-    (Closed, "VolumeMoves", "MoveVolume CancelVolumeMove ListVolumeMoves ListEarlierCopies ListForeignVolumes AbandonVolume MatchVolumes CheckVolumeRestore"),
-    (Closed, "VolumeRemovals", "ListOwnCopies CheckVolumeRemoval ListVolumeDependents"),
-    (Closed, "Problems", "CreateWebhook ListWebhooks RemoveWebhook ResumeWebhook TestWebhook"),
-    (Closed, "Problems", "AcknowledgeProblem UnacknowledgeProblem ReportFaults"),
-    (Filtered, "Problems", "ListProblems ListAcknowledgedProblems ListFailingServices"),
-    (Owned, "Projects", "GetProject ListVersions RestoreVersion SaveProject ShareProject GetSharedProject"),
-    (Owned, "Projects", "ListLentUpstreams ListWrittenFiles"),
-    (Filtered, "Projects", "ListVisitors"),
-    (Closed, "Projects", "ReportWrittenFiles"),
+    (Filtered, "LocalNode", "OpenPage ListImages ListVolumes ListLocalCopies ListDependents"),
+    (Owned, "LocalNode", "StatPath ExportPath Stat Export Import PutFile GetFile LoadImage GetImage
+        RemoveImage ResolveImage GetVolume RemoveVolume CheckLogin"),
+    (Closed, "LocalTasks", "ListLocalTasks KillLocalTask"),
+    (Owned, "Logs", "Read"),
+    (Closed, "NodeControl", "Restart"),
+    (Filtered, "NodeControl", "Info"),
+    (Closed, "Operations", "AcceptTime CreateNamedToken ListNamedTokens RemoveNamedToken ListJoins
+        ApproveJoin RejectJoin CreateWebhook ListWebhooks RemoveWebhook ResumeWebhook TestWebhook
+        AcknowledgeProblem UnacknowledgeProblem ReadmitNode ListTargets PinNode PinNodeTo UnpinNode
+        UpdateNow"),
+    (Filtered, "Operations", "ListProblems ListAcknowledgedProblems ListFailingServices CreateSignInCode
+        GetCaller"),
+    (Closed, "Peers", "CheckBackupDirectory HoldImage ReadClock"),
     (Closed, "Raft", "Append Vote InstallSnapshot Ping Campaign"),
     (Closed, "RaftMembership", "Join Leave"),
-    (Closed, "Readmission", "ReadmitNode Reissue"),
+    (Closed, "Readmission", "Reissue"),
     (Closed, "Rebuild", "RebuildSwarm"),
     (Closed, "Relay", "Listen CallBack Tunnel"),
-    (Owned, "Profiles", "ReadProfile"),
-    (Closed, "RetainedLogs", "ReadDaemonLog HoldLogs"),
-    (Owned, "RetainedLogs", "ReadServiceLogs"),
-    (Owned, "Revisions", "RestoreRevision ConfirmRollback RecordBuild"),
-    (Filtered, "Revisions", "ListRevisions"),
-    (Owned, "Rollouts", "GetRollout PromoteRollout AbortRollout"),
-    (Filtered, "RouteRetention", "ListRetainedRoutes"),
-    (Filtered, "Routes", "ListRoutes"),
-    (Closed, "SharedImages", "ShareImage"),
-    (Filtered, "SharedImages", "ListSharedImages"),
-    (Owned, "Sources", "GetSources SaveSources"),
-    (Owned, "StackExpiries", "DeployExpiringStack"),
-    (Filtered, "StackExpiries", "ListStackExpiries"),
-    (Owned, "Stacks", "RollbackStack"),
-    (Filtered, "Stacks", "ListPrunedServices"),
-    (Closed, "StoreBroker", "CreateStore RunJob"),
-    (Closed, "StoreCatalog", "AdoptStore"),
-    (Owned, "StoreCatalog", "ExportStorePages CreateEmptyStore MoveStore"),
-    (Filtered, "StoreCatalog", "ListStoreDetails"),
-    (Owned, "StoreData", "RunSql GetKey SetKey ListKeys"),
-    (Closed, "StoreGroupReports", "ReportStoreGroup ReportReplicatedStores ReportGroupCopy"),
-    (Closed, "StoreReplication", "RecoverStores"),
-    (Filtered, "StoreReplication", "GetStoreGroup"),
-    (Closed, "StoreReports", "ReportStores"),
-    (Owned, "Stores", "InspectStore ExportStore ImportStore RemoveStore"),
-    (Filtered, "Stores", "ListStores"),
-    (Closed, "Schedules", "ReportRuns"),
-    (Closed, "Targets", "ListTargets PinNode PinNodeTo UnpinNode UpdateNow ReportReadiness ReportResuming ReportCronOutcomes"),
-    (Owned, "TaskStreams", "OpenTaskStream"),
-    (Closed, "TenantTemplates", "PutTenantTemplate ListTenantTemplates RemoveTenantTemplate"),
-    (Closed, "Tenants", "PutTenants RemoveTenant UpdateTenantDefaults"),
-    (Filtered, "Tenants", "ListTenants GetTenantUsage"),
-    (Closed, "Transfers", "Open Read GetLoaded"),
-    (Filtered, "WebUi", "CreateSignInCode GetCaller"),
+    (Closed, "Stacks", "RenewCertificate"),
+    (Filtered, "Stacks", "GetLocalCa ListRevisions ListRetainedRoutes ListRoutes ListStackExpiries
+        ListPrunedServices"),
+    (Owned, "Stacks", "RestoreRevision ConfirmRollback RecordBuild GetRollout PromoteRollout AbortRollout
+        DeployExpiringStack RollbackStack"),
+    (Closed, "Stores", "AdoptStore RecoverStores"),
+    (Filtered, "Stores", "ListStoreDetails GetStoreGroup ListStores"),
+    (Owned, "Stores", "ExportStorePages CreateEmptyStore MoveStore RunSql GetKey SetKey ListKeys InspectStore
+        ExportStore ImportStore RemoveStore"),
+    (Closed, "Tasks", "ReadDaemonLog"),
+    (Owned, "Tasks", "RunCommand ReadProfile ReadServiceLogs OpenTaskStream"),
+    (Closed, "Transfers", "GetBlob Open Read GetLoaded"),
 ];
 
 pub(super) async fn walk(class: &Class, neighbour: &Neighbour) -> Result<()> {
     let own = Own {
         service: get::<pb::Service>(class, "Control/GetService", "ann_web").await?,
-        image: get(class, "NodeControl/GetImage", "ann/app:1").await?,
+        image: get(class, "LocalNode/GetImage", "ann/app:1").await?,
         wasm: fs::read(class.daemon.dir().join("app.wasm"))?,
         outside: class.outside.local_addr()?.to_string(),
     };
@@ -319,7 +288,8 @@ async fn exchange(
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
     tokio::spawn(connection);
     let framed = [&[0][..], &u32::try_from(message.len())?.to_be_bytes(), &message].concat();
-    let mut request = hyper::Request::post(format!("http://localhost/skep.v1.{path}"))
+    let path = skep_wire::path_of(path).context("no such method")?;
+    let mut request = hyper::Request::post(format!("http://localhost{path}"))
         .header("content-type", "application/grpc");
     if let Some(token) = token {
         request = request.header("authorization", format!("Bearer {token}"));

@@ -202,7 +202,7 @@ async fn spend(task: &TaskUpstreams, entry: &Entry) -> Result<(), Refusal> {
     let managers = task.exit.outside.upstreams.managers.get().ok_or_else(uncounted)?;
     let mut request = pb::SpendRequestRequest::default();
     (request.task, request.upstream) = (task.task.to_string(), entry.grant.upstream.name.clone());
-    let refusal = match pb::loans_client::LoansClient::new(managers.clone())
+    let refusal = match pb::broker_client::BrokerClient::new(managers.clone())
         .spend_request(request)
         .await
     {

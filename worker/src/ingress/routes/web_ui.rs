@@ -155,7 +155,7 @@ mod tests {
             .header("skep-caller", "local")
             .header("skep-client", "192.0.2.2");
         let passed = for_managers(request.body(empty()).unwrap(), source).unwrap();
-        assert_eq!(passed.uri(), "/skep.v1.WebUiPages/api/live?key=1");
+        assert_eq!(passed.uri(), "/skep.v2.WebUiPages/api/live?key=1");
         assert_eq!(
             format!("{:?}", passed.headers()),
             r#"{"host": "ui.test", "accept-encoding": "gzip", "cookie": "__Host-skep-0=b", "skep-client": "192.0.2.1"}"#

@@ -17,7 +17,7 @@ use skep_runtime::{
     ChildRequest, Console, Outcome, OutputStream, PIPE_BUFFER_MAX, Pipe, PipeWriter,
 };
 use skep_wire::pb;
-use skep_wire::pb::store_broker_client::StoreBrokerClient;
+use skep_wire::pb::broker_client::BrokerClient;
 use skep_wire::pb::store_job_reply::Reply;
 use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -57,7 +57,7 @@ impl TaskStreams {
         let (replies, queued) = mpsc::channel(1);
         let sent = stream::iter([Reply::Job(job)]).chain(ReceiverStream::new(queued));
         let sent = sent.map(|reply| pb::StoreJobReply { reply: Some(reply) });
-        let Ok(call) = StoreBrokerClient::new(managers).run_job(sent).await else { return };
+        let Ok(call) = BrokerClient::new(managers).run_job(sent).await else { return };
         let mut chunks = call.into_inner();
         let Ok(Some(first)) = chunks.message().await else { return };
         let Ok(start) = pb::TaskStreamStart::decode(&first.data[..]) else { return };

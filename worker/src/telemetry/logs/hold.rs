@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use skep_api::{Id, Service, Time};
 use skep_wire::pb;
-use skep_wire::pb::retained_logs_client::RetainedLogsClient;
+use skep_wire::pb::broker_client::BrokerClient;
 use skep_worker_core::LOG_AGE_MAX;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
@@ -48,7 +48,7 @@ fn services(logs: &Logs) -> BTreeSet<Id<Service>> {
 async fn report(logs: &Logs, channel: Channel, held: &BTreeSet<Id<Service>>) -> Result<(), Status> {
     let services = held.iter().map(ToString::to_string).collect();
     let request = pb::HeldLogs { services, age_max_secs: LOG_AGE_MAX.as_secs() };
-    let mut messages = RetainedLogsClient::new(channel).hold_logs(request).await?.into_inner();
+    let mut messages = BrokerClient::new(channel).hold_logs(request).await?.into_inner();
     while let Some(message) = messages.message().await? {
         *logs.0.cutoff.lock() = message.cutoff_ns.map(|ns| (Time::from_nanos(ns), Instant::now()));
         logs.orphan(&message.removed_services.iter().filter_map(|id| id.parse().ok()).collect());

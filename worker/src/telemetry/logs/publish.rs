@@ -9,7 +9,7 @@ use futures_util::{Stream, StreamExt};
 use skep_api::PeerNode;
 use skep_api::profile::{BATCH_PERIOD, PROFILE_TIME_MAX};
 use skep_store::NodeStores;
-use skep_wire::pb::log_broker_client::LogBrokerClient;
+use skep_wire::pb::broker_client::BrokerClient;
 use skep_wire::{LOG_REFUSAL_KEY, LogSource, from_status, pb};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -59,7 +59,7 @@ impl Sources {
 
 /// Serves managers' requests, for as long as it is polled.
 pub(crate) async fn serve(sources: &Sources, channel: Channel) -> Result<Infallible, Status> {
-    let mut broker = LogBrokerClient::new(channel.clone());
+    let mut broker = BrokerClient::new(channel.clone());
     let mut wanted = broker.subscribe(pb::SubscribeRequest {}).await?.into_inner();
     // After subscribing, because the leader may answer a report with a job.
     let _reporting = AbortOnDropHandle::new(tokio::spawn(skep_api::boxed(
@@ -120,7 +120,7 @@ pub(crate) async fn serve(sources: &Sources, channel: Channel) -> Result<Infalli
 /// stops with the subscription or at its time limit, even if the connection is stalled.
 async fn publish_profile(
     sources: &Sources,
-    mut broker: LogBrokerClient<Channel>,
+    mut broker: BrokerClient<Channel>,
     id: u64,
     request: pb::LogsRequest,
 ) -> Result<(), Status> {
@@ -145,7 +145,7 @@ async fn publish_profile(
 
 async fn publish(
     logs: Logs,
-    mut broker: LogBrokerClient<Channel>,
+    mut broker: BrokerClient<Channel>,
     id: u64,
     request: pb::LogsRequest,
 ) -> Result<(), Status> {
@@ -193,7 +193,7 @@ async fn publish(
 
 async fn publish_volumes(
     volumes: &Volumes,
-    mut broker: LogBrokerClient<Channel>,
+    mut broker: BrokerClient<Channel>,
     id: u64,
 ) -> Result<(), Status> {
     // The list waits while a volume is created, which may hang with the disk.
@@ -212,7 +212,7 @@ async fn publish_volumes(
 
 async fn publish_reachability(
     links: Option<Links>,
-    mut broker: LogBrokerClient<Channel>,
+    mut broker: BrokerClient<Channel>,
     id: u64,
     others: Vec<pb::PeerNode>,
 ) -> Result<(), Status> {
@@ -228,7 +228,7 @@ async fn publish_reachability(
 
 async fn publish_usage(
     reports: impl Stream<Item = Vec<pb::NodeUsage>> + Send + 'static,
-    mut broker: LogBrokerClient<Channel>,
+    mut broker: BrokerClient<Channel>,
     id: u64,
 ) -> Result<(), Status> {
     // Sent immediately: a node without data must still respond.
