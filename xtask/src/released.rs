@@ -23,26 +23,34 @@ pub(crate) fn source() -> Result<PathBuf> {
     Ok(source)
 }
 
-/// `SKEP_OLD_BIN`, or the release's `skep`, which is built once with little optimisation.
+/// `SKEP_OLD_BIN`, or the release's `skep`, which is built once with little optimisation. Its
+/// `skep-edge` is beside it.
 pub(crate) fn binary() -> Result<PathBuf> {
     if let Some(binary) = std::env::var_os("SKEP_OLD_BIN").map(PathBuf::from) {
         return binary.canonicalize().with_context(|| binary.display().to_string());
     }
-    let binary = directory()?.join(format!("skep-{COMMIT}"));
-    if binary.is_file() {
+    let target = directory()?.join(format!("target-{COMMIT}"));
+    let binary = target.join("debug/skep");
+    if binary.is_file() && binary.with_file_name("skep-edge").is_file() {
         return Ok(binary);
     }
     println!("building {COMMIT} (several minutes)");
-    let target = directory()?.join("target");
     let mut build = cargo();
     build.current_dir(source()?).env("CARGO_TARGET_DIR", &target);
-    build.env("CARGO_INCREMENTAL", "0").args(["build", "--quiet", "--locked", "-p", "skep-cli"]);
+    build.env("CARGO_INCREMENTAL", "0").args([
+        "build",
+        "--quiet",
+        "--locked",
+        "-p",
+        "skep-cli",
+        "-p",
+        "skep-edge",
+    ]);
     for setting in ["opt-level=0", "debug=0", "debug-assertions=false"] {
         build.args(["--config", &format!("profile.dev.{setting}")]);
         build.args(["--config", &format!("profile.dev.package.\"*\".{setting}")]);
     }
     command::run(&mut build)?;
-    fs::rename(target.join("debug/skep"), &binary)?;
     Ok(binary)
 }
 

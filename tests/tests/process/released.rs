@@ -1,5 +1,7 @@
 //! The data directories and backups that released binaries wrote (`tests/golden/write-release.sh`).
 
+mod migrated;
+
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
@@ -27,8 +29,10 @@ const FOURTH: &str = "89de8261";
 const FIFTH: &str = "d984dade";
 /// Release 0.6.0, which added blobs, composition, loans, external servers, moves and standalone tasks.
 const SIXTH: &str = "0208b475";
-/// The port on the machine at which that release's loan and external service expect their server.
-const SERVER_PORT: u16 = 19677;
+/// Release 0.7.0, the last that kept typed values inside names, labels and texts.
+const SEVENTH: &str = "c2285ece";
+/// The ports on the machine at which the loans and external services of those two expect their server.
+const SERVER_PORTS: [u16; 2] = [19677, 19777];
 
 /// Checks a daemon against the unpacked files of a release.
 type Check = fn(&Daemon, &Path) -> Result<()>;
@@ -41,8 +45,11 @@ const APPS: [(&str, &str, &str); 2] = [
 
 #[test]
 fn the_first_releases_data_directory_opens_whole() -> Result<()> {
+    migrated::check_cache(FIRST)?;
     let files = unpack(FIRST)?;
-    check(&open(files.path())?, files.path())
+    let daemon = open(files.path())?;
+    migrated::check_unchanged(FIRST, &daemon, files.path())?;
+    check(&daemon, files.path())
 }
 
 #[test]
@@ -53,8 +60,10 @@ fn the_first_releases_backup_is_restored_whole() -> Result<()> {
 
 #[test]
 fn the_second_releases_data_directory_opens_whole() -> Result<()> {
+    migrated::check_cache(SECOND)?;
     let files = unpack(SECOND)?;
     let daemon = open(files.path())?;
+    migrated::check_unchanged(SECOND, &daemon, files.path())?;
     check(&daemon, files.path())?;
     check_records(&daemon, files.path())?;
     check_store(&daemon, "notes", "19379")?;
@@ -87,22 +96,25 @@ fn the_fifth_releases_revisions_saves_pin_webhook_and_branch_open_whole() -> Res
 
 #[test]
 fn the_sixth_releases_blobs_parts_loan_external_server_move_and_tasks_open_whole() -> Result<()> {
+    check_three_nodes(SIXTH, check_sixth_release, |manager, files| {
+        let port = publish_for_tenant(manager, "cyril", "cyril_caller")?;
+        // That release lent its key without `allow`.
+        let lent = || http::get(port, "/get/api/lent");
+        wait_for("the refusal", lent, |it| it.body.starts_with("403"))?;
+        manager.skep(&["invite", "update", "--upstream", "name=api,allow=/lent", "class"])?.ok()?;
+        check_sixth_manager(manager, files, [19676, SERVER_PORTS[0], port])
+    })
+}
+
+#[test]
+fn the_seventh_releases_host_address_delay_labels_and_provisioner_open_whole() -> Result<()> {
     let check = |daemon: &Daemon, files: &Path| {
-        check_fifth_release(daemon, files)?;
-        check_composed_blobs(daemon)?;
-        let usage = daemon.skep(&["invite", "usage", "class"])?.ok()?;
-        ensure!(usage.ends_with(" 1/5\n"), "{usage}");
-        Ok(())
+        check_sixth_release(daemon, files)?;
+        migrated::check_fields(daemon, files)
     };
-    check_three_nodes(SIXTH, check, |manager, files| {
-        check_pin(manager)?;
-        check_webhook(manager, files, 19676)?;
-        check_branch(manager, files)?;
-        check_standalone_tasks(manager)?;
-        let server = Receiver::default();
-        server.listen(TcpListener::bind(("127.0.0.1", SERVER_PORT))?);
-        check_loan(manager, &server)?;
-        check_move_and_external_server(manager, &server)
+    check_three_nodes(SEVENTH, check, |manager, files| {
+        let port = publish_for_tenant(manager, "cyril", "cyril_caller")?;
+        check_sixth_manager(manager, files, [19776, SERVER_PORTS[1], port])
     })
 }
 
@@ -165,6 +177,7 @@ fn save(daemon: &Daemon, service: &str, file: &str, text: &str) -> Result<()> {
 /// One test for all, because the three nodes keep their addresses, and a restore is refused while
 /// they run. `check` also applies to a rebuilt swarm.
 fn check_three_nodes(commit: &str, check: Check, check_manager: Check) -> Result<()> {
+    migrated::check_cache(commit)?;
     let files = unpack(commit)?;
     check_backup_and_export(&files)?;
     let files = files.path();
@@ -172,7 +185,8 @@ fn check_three_nodes(commit: &str, check: Check, check_manager: Check) -> Result
 
     let start = |directory: &str, name: &str, host: u8| {
         let data = Some(files.join(directory));
-        let args = vec![format!("--node-name={name}"), format!("--allow-host-port={SERVER_PORT}")];
+        let mut args = vec![format!("--node-name={name}")];
+        args.extend(SERVER_PORTS.map(|port| format!("--allow-host-port={port}")));
         let ingress = Some([127, 0, 0, host].into());
         Daemon::start_with(Setup { data, args, ingress, ..Setup::default() })
     };
@@ -181,6 +195,7 @@ fn check_three_nodes(commit: &str, check: Check, check_manager: Check) -> Result
     let copies =
         || manager.skep(&["store", "ls", "-f", "name=ledger", "--format={{.Copies}}"])?.ok();
     wait_for("all copies", copies, |copies| copies == "3/3\n")?;
+    migrated::check_unchanged(commit, &manager, files)?;
     check(&manager, files)?;
     continue_backups(&manager, files)?;
     check_manager(&manager, files)?;
@@ -251,6 +266,27 @@ fn check_fifth_release(daemon: &Daemon, files: &Path) -> Result<()> {
     check_saves(daemon, files)
 }
 
+fn check_sixth_release(daemon: &Daemon, files: &Path) -> Result<()> {
+    check_fifth_release(daemon, files)?;
+    check_composed_blobs(daemon)?;
+    let usage = daemon.skep(&["invite", "usage", "class"])?.ok()?;
+    ensure!(usage.ends_with(" 1/5\n"), "{usage}");
+    Ok(())
+}
+
+/// The ports are those of the webhook, of the server, and of the visitor's service that calls it.
+fn check_sixth_manager(manager: &Daemon, files: &Path, ports: [u16; 3]) -> Result<()> {
+    let [webhook_port, server_port, caller_port] = ports;
+    check_pin(manager)?;
+    check_webhook(manager, files, webhook_port)?;
+    check_branch(manager, files)?;
+    check_standalone_tasks(manager)?;
+    let server = Receiver::default();
+    server.listen(TcpListener::bind(("127.0.0.1", server_port))?);
+    check_loan(manager, &server, caller_port)?;
+    check_move_and_external_server(manager, &server, server_port)
+}
+
 /// The handler has its blob, and the middleware still refuses a write without the token.
 fn check_composed_blobs(daemon: &Daemon) -> Result<()> {
     let port = publish(daemon, "media_web")?;
@@ -269,11 +305,7 @@ fn check_standalone_tasks(manager: &Daemon) -> Result<()> {
 }
 
 /// The server gets the lent key, and the visitor's count continues.
-fn check_loan(manager: &Daemon, server: &Receiver) -> Result<()> {
-    let port = publish_for_tenant(manager, "cyril", "cyril_caller")?;
-    // That release lent it without `allow`.
-    wait_for("the refusal", || http::get(port, "/get/api/lent"), |it| it.body.starts_with("403"))?;
-    manager.skep(&["invite", "update", "--upstream", "name=api,allow=/lent", "class"])?.ok()?;
+fn check_loan(manager: &Daemon, server: &Receiver, port: u16) -> Result<()> {
     wait_for("the upstream", || http::get(port, "/get/api/lent"), |it| it.body.starts_with("200"))?;
     assert_eq!(server.requests("/lent")[0].headers["authorization"], "Bearer the-lent-key");
     let usage = || manager.skep(&["invite", "usage", "class"])?.ok();
@@ -281,14 +313,18 @@ fn check_loan(manager: &Daemon, server: &Receiver) -> Result<()> {
 }
 
 /// A new task follows the moved data instead of the old copy, and reaches the external server.
-fn check_move_and_external_server(manager: &Daemon, server: &Receiver) -> Result<()> {
+fn check_move_and_external_server(
+    manager: &Daemon,
+    server: &Receiver,
+    server_port: u16,
+) -> Result<()> {
     let volumes = manager.skep(&["volume", "ls", "--all"])?.ok()?;
     ensure!(volumes.contains("old copy; the data is on member2"), "{volumes}");
     manager.skep(&["node", "update", "--availability=active", "member2"])?.ok()?;
     manager.skep(&["service", "update", "--force", "--update-monitor=1ms", "caller"])?.ok()?;
     let port = publish(manager, "caller")?;
     wait_for("the file", || http::get(port, "/read/data/note"), |it| it.body == "after the move")?;
-    let path = format!("/get/server:{SERVER_PORT}/external");
+    let path = format!("/get/server:{server_port}/external");
     wait_for("the external server", || http::get(port, &path), |it| it.body.starts_with("200"))?;
     ensure!(!server.requests("/external").is_empty());
     Ok(())

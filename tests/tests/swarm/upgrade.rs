@@ -1,60 +1,163 @@
-//! `cargo xtask soak upgrade`: a rolling upgrade from the binary that `SKEP_OLD_BIN` names.
+//! `cargo xtask soak upgrade`: upgrades from the binary that `SKEP_OLD_BIN` names, and the
+//! `skep-edge` beside it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use skep_tests::load::Load;
-use skep_tests::swarm::{CLIENT, Swarm};
-use skep_tests::{LIMIT, Remote, Setup, binary, http, wait_for};
+use skep_tests::swarm::{CLIENT, Swarm, wait_refusal};
+use skep_tests::{LIMIT, Remote, Setup, binary, edge_binary, http, wait_for};
 
 use crate::addresses::skep;
 use crate::routes::{Endpoint, PASSWORDS, get};
 
 const NODES: [&str; 3] = ["m1", "m2", "m3"];
+const DEVICE: &str = "device";
 const PORT: u16 = 8080;
 const WRITE_EVERY: Duration = Duration::from_millis(200);
 
 #[test]
 #[ignore = "needs the released binary: cargo xtask soak upgrade"]
-#[expect(clippy::print_stdout, reason = "the soak reports its progress")]
-fn a_released_swarm_is_upgraded_node_by_node_under_load() -> Result<()> {
-    let old = std::env::var_os("SKEP_OLD_BIN").context("SKEP_OLD_BIN is not set")?;
-    let setup = Setup { binary: Some(old.into()), ..Setup::default() };
-    let mut swarm = Swarm::form_with(NODES.len(), 0, &setup, &["--snapshot-interval=20"])?;
-    swarm["m1"].load("hello-http", "web:1")?;
-    let publish = format!("--publish={PORT}:80");
-    swarm["m1"]
-        .skep(&["service", "create", "--name=web", "--mode=global", &publish, "web:1"])?
-        .ok()?;
+fn a_released_swarm_is_upgraded_by_the_changelogs_steps_under_load() -> Result<()> {
+    let mut swarm = released_swarm()?;
+    let task = |swarm: &Swarm, node: &str| local_task(swarm, node, "/web.");
+    let before = NODES.iter().chain(&["w1"]).map(|node| Ok((*node, task(&swarm, node)?)));
+    let mut before = before.collect::<Result<BTreeMap<_, _>>>()?;
+    skep(&swarm, "m1", "swarm update --volume-affinity required")?;
+
     let mut written = Vec::new();
-
     for node in NODES {
-        let others = swarm.managers_but(&[node]);
-        let address = |name: &String| SocketAddr::from((swarm[name].address(), PORT));
-        let addresses: Vec<_> = others.iter().map(address).collect();
-        let load = Load::start(&addresses, |client| swarm.network().spawn_inside(CLIENT, client))?;
-        let (remote, done) = (swarm[&others[0]].remote(), AtomicBool::new(false));
-        let names = std::thread::scope(|scope| {
-            let writer = scope.spawn(|| write(&remote, node, &done));
-            let upgraded = upgrade(&mut swarm, node);
-            done.store(true, Ordering::Relaxed);
-            upgraded.and(writer.join().map_err(|_| anyhow!("the writer panicked")))
-        })?;
-        ensure!(!names.is_empty(), "no write succeeded");
-        println!("{node}: {} requests, none failed; {} writes", load.end()?.answers, names.len());
-        written.extend(names);
+        written.extend(under_load(&mut swarm, node, |swarm| restart_upgraded(swarm, node))?);
+        before.insert(node, task(&swarm, node)?);
+        for (other, id) in &before {
+            ensure!(task(&swarm, other)? == *id, "the upgrade of {node} stopped a task on {other}");
+        }
+        if node == "m1" {
+            wait_refusal(&swarm["m1"], &["service", "ls"], "upgrade and restart m")?;
+        }
     }
-
     let latest = u64::from(skep_api::membership::FEATURE_LEVEL);
     wait_for("the latest feature level", || feature_level(&swarm), |level| *level == latest)?;
-    let listed = swarm["m1"].skep(&["config", "ls", "--format={{.Name}}"])?.ok()?;
+    check_refusals(&swarm)?;
+    check_held_worker(&swarm)?;
+    ensure!(task(&swarm, "w1")? == before["w1"], "the held worker's task has stopped");
+
+    written.extend(under_load(&mut swarm, "w1", |swarm| restart_upgraded(swarm, "w1"))?);
+    upgrade_offline_device(&mut swarm)?;
+    skep(&swarm, "m1", "service update --env-add=TASK=upgraded web")?;
+    swarm.wait_tasks("m1", "web", NODES.len() + 2, |_| true)?;
+    let listed = skep(&swarm, "m1", "config ls --format={{.Name}}")?;
     let listed: BTreeSet<_> = listed.lines().collect();
+    ensure!(!written.is_empty(), "no write succeeded");
     written.retain(|name| !listed.contains(name.as_str()));
     ensure!(written.is_empty(), "acknowledged writes were lost: {written:?}");
     Ok(())
+}
+
+/// Three managers, a worker, and a device that is offline. Each runs a task of `web`.
+fn released_swarm() -> Result<Swarm> {
+    let old = PathBuf::from(std::env::var_os("SKEP_OLD_BIN").context("SKEP_OLD_BIN is not set")?);
+    let setup = |binary| Setup { binary: Some(binary), ..Setup::default() };
+    let init = ["--snapshot-interval=20"];
+    let mut swarm = Swarm::form_with(NODES.len(), 1, &setup(old.clone()), &init)?;
+    swarm.add_with(DEVICE, setup(old.with_file_name("skep-edge")))?;
+    swarm.join(DEVICE, "worker", "m1")?.ok()?;
+    swarm.load("hello-http", "web:1")?;
+    let port = format!("--publish=mode=host,published={PORT},target=80");
+    skep(&swarm, "m1", &format!("service create --name=web --mode=global {port} web:1"))?;
+    swarm.wait_http(DEVICE, PORT)?;
+    swarm.network().unplug(DEVICE)?;
+    swarm.wait_seen("m1", DEVICE, "down", |seen| seen.state == "down")?;
+    Ok(swarm)
+}
+
+/// Runs `step` while the other nodes get requests and the managers writes. Returns the writes that
+/// were acknowledged.
+fn under_load(
+    swarm: &mut Swarm,
+    node: &str,
+    step: impl FnOnce(&mut Swarm) -> Result<()>,
+) -> Result<Vec<String>> {
+    let others = Vec::from_iter(NODES.into_iter().chain(["w1"]).filter(|other| *other != node));
+    let addresses =
+        Vec::from_iter(others.iter().map(|name| SocketAddr::from((swarm[*name].address(), PORT))));
+    let load = Load::start(&addresses, |client| swarm.network().spawn_inside(CLIENT, client))?;
+    let remotes = Vec::from_iter(others[..2].iter().map(|name| (*name, swarm[*name].remote())));
+    let done = AtomicBool::new(false);
+    let written = std::thread::scope(|scope| {
+        let writers = Vec::from_iter(remotes.iter().map(|(name, remote)| {
+            let (prefix, done) = (format!("{node}-{name}"), &done);
+            scope.spawn(move || write(remote, &prefix, done))
+        }));
+        let stepped = step(swarm).and_then(|()| swarm.wait_http(node, PORT));
+        done.store(true, Ordering::Relaxed);
+        let joined =
+            writers.into_iter().map(|it| it.join().map_err(|_| anyhow!("a writer panicked")));
+        stepped.and(joined.collect::<Result<Vec<_>>>())
+    })?;
+    load.end()?;
+    Ok(written.concat())
+}
+
+/// The ID of the running task whose name begins with `prefix`, from its own node.
+fn local_task(swarm: &Swarm, node: &str, prefix: &str) -> Result<String> {
+    let running = || {
+        let tasks = http::get_unix(&swarm[node].socket(), "/containers/json")?.json()?;
+        let mut tasks = tasks.as_array().into_iter().flatten();
+        let task =
+            tasks.find(|it| it["Names"][0].as_str().is_some_and(|it| it.starts_with(prefix)));
+        Ok(task.context("no such task")?["Id"].to_string())
+    };
+    wait_for("the node's task", running, |_| true)
+}
+
+/// Each client gets one clear refusal from a daemon of the other protocol.
+fn check_refusals(swarm: &Swarm) -> Result<()> {
+    for (client, daemon, refusal) in [
+        ("w1", "m1", "this client or node is Skep 0.7.0 or earlier"),
+        ("m1", "w1", "the daemon is Skep 0.7.0 or earlier"),
+    ] {
+        for command in [["service", "ls"], ["volume", "ls"]] {
+            let mut call = swarm[client].client();
+            let refused =
+                swarm[client].run(call.env("SKEP_HOST", swarm[daemon].host()).args(command))?;
+            ensure!(refused.code == 1 && refused.stderr.contains(refusal), "{refused:?}");
+        }
+    }
+    Ok(())
+}
+
+/// The worker is listed, and gets no task of a new service.
+fn check_held_worker(swarm: &Swarm) -> Result<()> {
+    let problems = || Ok(swarm["m1"].skep(&["problems"])?.stdout);
+    let names_only_it = |listed: &String| {
+        let held = Vec::from_iter(listed.lines().filter(|line| line.contains("upgrade")));
+        !held.is_empty() && held.iter().all(|line| line.contains("w1"))
+    };
+    wait_for("the held worker", problems, names_only_it)?;
+    skep(swarm, "m1", "service create --name=later --replicas=4 web:1")?;
+    swarm.wait_tasks("m1", "later", 4, |node| node != "w1").map(drop)
+}
+
+/// The device starts its task from the release's cache, and then joins the others.
+fn upgrade_offline_device(swarm: &mut Swarm) -> Result<()> {
+    ensure!(swarm[DEVICE].stop()? == 0, "the device did not stop cleanly");
+    swarm[DEVICE].set_binary(edge_binary()?);
+    swarm[DEVICE].restart()?;
+    let address = SocketAddr::from((swarm[DEVICE].address(), PORT));
+    let page = || {
+        let mut stream = swarm.network().connect(DEVICE, address)?;
+        stream.write_all(b"GET / HTTP/1.0\r\nHost: web\r\n\r\n")?;
+        Ok(std::io::read_to_string(stream)?)
+    };
+    wait_for("the cached task", page, |page| page.contains("Hello from"))?;
+    swarm.network().plug(DEVICE)?;
+    swarm.wait_settled("m1").map(drop)
 }
 
 #[test]
@@ -92,7 +195,7 @@ fn a_paused_roll_out_keeps_its_password_through_an_upgrade_and_rolls_back() -> R
     is_protected(&swarm)?;
 
     for node in NODES {
-        replace_binary(&mut swarm, node)?;
+        restart_upgraded(&mut swarm, node)?;
         is_protected(&swarm)?;
     }
     let latest = u64::from(skep_api::membership::FEATURE_LEVEL);
@@ -158,12 +261,12 @@ fn a_moved_volume_a_stale_copy_and_an_offline_device_keep_their_roles() -> Resul
     let pruned = skep(&swarm, "w1", "volume prune --all --force")?;
     ensure!(pruned.contains("moved") && !pruned.contains("stale"), "{pruned}");
 
+    swarm["w2"].set_binary(binary()?);
     swarm["w2"].restart()?;
     assert_eq!(count(&swarm, 8082)?, 2);
     skep(&swarm, "w2", "volume create unused")?;
     skep(&swarm, "w2", "volume prune --all --force")?;
     assert_eq!(skep(&swarm, "w2", "volume ls -q")?, "device\nmoved\n");
-    restart_upgraded(&mut swarm, "w2")?;
     wait_for("its removal", || Ok(skep(&swarm, "w2", "volume rm moved").is_ok()), |done| *done)?;
     let problems = || run(&swarm, "problems --format {{.Kind}}");
     wait_for("the end of the doubt", problems, |it| !it.contains("volume-ambiguous"))?;
@@ -177,20 +280,6 @@ fn restart_upgraded(swarm: &mut Swarm, node: &str) -> Result<()> {
     ensure!(swarm[node].stop()? == 0, "{node} did not stop cleanly");
     swarm[node].set_binary(binary()?);
     swarm[node].restart()
-}
-
-fn replace_binary(swarm: &mut Swarm, node: &str) -> Result<()> {
-    restart_upgraded(swarm, node)?;
-    swarm.wait_settled(node).map(drop)
-}
-
-/// Replaces a node's binary, then rolls out an update on the mixed swarm.
-fn upgrade(swarm: &mut Swarm, node: &str) -> Result<()> {
-    replace_binary(swarm, node)?;
-    swarm.wait_tasks(node, "web", NODES.len(), |_| true)?;
-    swarm[node].skep(&["service", "update", &format!("--env-add=TASK={node}"), "web"])?.ok()?;
-    ensure!(swarm.wait_http(node, PORT)?.body.contains(node), "the update did not arrive");
-    Ok(())
 }
 
 /// Creates configs until `done`, and returns the names that were acknowledged.
