@@ -1,7 +1,7 @@
 //! Routes task logs from the swarm's nodes to readers. Nodes' volumes, usage and mutual
 //! reachability are requested in the same way.
 //!
-//! Managers need not reach nodes: each node fetches its subscriptions ([`pb`]'s `LogBroker`) and
+//! Managers need not reach nodes: each node fetches its subscriptions (`Broker.Subscribe`) and
 //! publishes to them. Nothing is stored here; gRPC flow control lets a slow reader throttle its
 //! publishers.
 

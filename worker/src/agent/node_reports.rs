@@ -35,7 +35,7 @@ const BUSY_TASKS_MAX: usize = 10_000;
 /// For the same limit. Further tasks follow in the next report.
 const REQUEST_ROWS_MAX: usize = 1_000;
 
-/// The node's side of the `NodeReports` and `RequestReports` services.
+/// The node's reports to the `Broker` service.
 pub(crate) struct NodeReports {
     client: BrokerClient<Channel>,
     requests: BrokerClient<Channel>,
