@@ -184,6 +184,7 @@ fn the_caches_that_releases_wrote_are_read_whole() {
         ("89de8261", 10, 1, true),
         ("d984dade", 16, 2, true),
         ("0208b475", 24, 3, true),
+        ("c2285ece", 26, 3, true),
     ] {
         let root = tempfile::tempdir().unwrap();
         let mut tar = std::process::Command::new("tar");
