@@ -7,13 +7,13 @@ use skep_api::{Error, ErrorCode, ErrorDetail, ErrorKind, Subject};
 use tonic::metadata::{BinaryMetadataValue, MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
-use crate::pb;
 use crate::pb::error_details::{Detail, InvalidOption, Object, Subject as WireSubject};
+use crate::{pb, protocol};
 
 /// Carries an error's hint; `-bin`, so that any text may be in it.
 const HINT: &str = "skep-hint-bin";
-/// Carries the name of an error's code.
-const CODE: &str = "skep-code";
+/// Carries the name of an error's code, or `other`.
+pub(crate) const CODE: &str = "skep-code";
 
 /// The longest error message. It travels in headers, which hyper limits to 16 KiB, and
 /// percent-encoding can triple it: 3 * 4096 plus a base64 hint fit.
@@ -27,9 +27,8 @@ const _: () = assert!(3 * MESSAGE_TEXT_BYTES_MAX + HINT_BYTES_MAX / 3 * 4 + 1024
 /// The status that carries an error. A text beyond the limits is cut.
 pub fn to_status(error: &Error) -> Status {
     let mut metadata = MetadataMap::new();
-    if let Some(code) = error.code {
-        metadata.insert(CODE, MetadataValue::from_static(code.name()));
-    }
+    metadata.insert(protocol::HEADER, MetadataValue::from_static(protocol::NUMBER));
+    metadata.insert(CODE, MetadataValue::from_static(error.code.map_or("other", ErrorCode::name)));
     if let Some(hint) = &error.hint {
         let hint = cut(hint, HINT_BYTES_MAX);
         metadata.insert_bin(HINT, BinaryMetadataValue::from_bytes(hint.as_bytes()));

@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Notify, mpsc};
 use tonic::{Status, Streaming};
 
-use crate::pb::task_streams_client::TaskStreamsClient;
+use crate::pb::tasks_client::TasksClient;
 use crate::{UserChannel, pb};
 
 /// The most input in one message.
@@ -35,7 +35,7 @@ pub struct TaskStream {
 impl TaskStream {
     /// Returns once the leader has admitted `start`, and has reached the node if it needs to.
     pub async fn open(
-        mut leader: TaskStreamsClient<UserChannel>,
+        mut leader: TasksClient<UserChannel>,
         start: pb::TaskStreamStart,
     ) -> Result<Self, Status> {
         let (to, queued) = mpsc::unbounded_channel();

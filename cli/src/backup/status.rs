@@ -179,7 +179,7 @@ pub(super) async fn request(client: &Client, timeout: Option<Duration>) -> CliRe
 
 /// The progress of the last request.
 async fn follow(client: &Client) -> tonic::Result<tonic::Response<pb::BackupStatus>> {
-    client.backup_coverage().follow_backup(pb::FollowBackupRequest {}).await
+    client.backups().follow_backup(pb::FollowBackupRequest {}).await
 }
 
 fn incomplete(error: &str, old: &[&pb::BackupItem]) -> CliError {

@@ -25,7 +25,7 @@ const COLUMNS: &[Column] = &[
 /// The revisions of a stack.
 pub(super) async fn list(client: &Client, stack: &str) -> CliResult<pb::ListRevisionsResponse> {
     check_name(stack)?;
-    Ok(client.revisions().list_revisions(pb::ByName { name: stack.to_owned() }).await?.into_inner())
+    Ok(client.stacks().list_revisions(pb::ByName { name: stack.to_owned() }).await?.into_inner())
 }
 
 /// Lists the revisions, newest first.

@@ -97,14 +97,11 @@ fn large_slots(count: usize) -> LargeSlots {
     [(); 2].map(|()| Arc::new(Semaphore::new(count)))
 }
 
-#[skep_async_impl::async_impl]
-impl pb::backup_broker_server::BackupBroker for Backups {
-    type UploadBackupStream = Messages<pb::BackupUploaded>;
-
-    async fn upload_backup(
+impl Backups {
+    pub(crate) async fn upload_backup(
         &self,
         request: Request<Streaming<pb::BackupUpload>>,
-    ) -> RpcResult<Self::UploadBackupStream> {
+    ) -> RpcResult<Messages<pb::BackupUploaded>> {
         let node = node(&request).map_err(|error| to_status(&error))?;
         let mut messages = Box::new(request.into_inner());
         let header = next(&mut messages).await.map_err(|error| to_status(&error))?;

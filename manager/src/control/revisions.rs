@@ -18,9 +18,8 @@ use crate::response::{RpcResult, answer};
 const DIFFERENCES_MAX: usize = 100;
 const VALUE_CHARS_MAX: usize = 300;
 
-#[skep_async_impl::async_impl]
-impl pb::revisions_server::Revisions for Control {
-    async fn list_revisions(
+impl Control {
+    pub(crate) async fn list_revisions(
         &self,
         request: Request<pb::ByName>,
     ) -> RpcResult<pb::ListRevisionsResponse> {
@@ -28,7 +27,7 @@ impl pb::revisions_server::Revisions for Control {
         answer(Ok(Box::pin(control.0.list_revisions(&request.get_ref().name)).await))
     }
 
-    async fn restore_revision(
+    pub(crate) async fn restore_revision(
         &self,
         request: Request<pb::RestoreRevisionRequest>,
     ) -> RpcResult<pb::RestoreRevisionResponse> {
@@ -37,7 +36,7 @@ impl pb::revisions_server::Revisions for Control {
         answer(Box::pin(this.restore_revision(request.get_ref())).await)
     }
 
-    async fn confirm_rollback(
+    pub(crate) async fn confirm_rollback(
         &self,
         request: Request<pb::ByName>,
     ) -> RpcResult<pb::ConfirmRollbackResponse> {
@@ -46,7 +45,7 @@ impl pb::revisions_server::Revisions for Control {
         answer(confirmed.map(|()| pb::ConfirmRollbackResponse::default()))
     }
 
-    async fn record_build(
+    pub(crate) async fn record_build(
         &self,
         request: Request<pb::RecordBuildRequest>,
     ) -> RpcResult<pb::RecordBuildResponse> {

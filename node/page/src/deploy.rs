@@ -110,7 +110,7 @@ pub(crate) fn starter(
 
 /// The variables of the caller's tenant.
 async fn tenant_variables(api: &Api) -> BTreeMap<String, String> {
-    let caller = api.web_ui().get_caller(pb::GetCallerRequest {}).await;
+    let caller = api.operations().get_caller(pb::GetCallerRequest {}).await;
     match caller.map(|caller| caller.into_inner()) {
         Ok(pb::GetCallerResponse { tenant, tenant_domain, .. }) if !tenant.is_empty() => {
             let host = Tenant::default_host(&tenant, &tenant_domain);

@@ -178,9 +178,8 @@ impl StoreService {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::store_replication_server::StoreReplication for StoreService {
-    async fn get_store_group(
+impl StoreService {
+    pub(crate) async fn get_store_group(
         &self,
         request: Request<pb::GetStoreGroupRequest>,
     ) -> RpcResult<pb::StoreGroupInfo> {
@@ -196,7 +195,7 @@ impl pb::store_replication_server::StoreReplication for StoreService {
         answer(Ok(pb::StoreGroupInfo { members, stores: stores.collect() }))
     }
 
-    async fn recover_stores(
+    pub(crate) async fn recover_stores(
         &self,
         request: Request<pb::RecoverStoresRequest>,
     ) -> RpcResult<pb::RecoverStoresResponse> {
@@ -205,9 +204,8 @@ impl pb::store_replication_server::StoreReplication for StoreService {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::store_group_reports_server::StoreGroupReports for StoreService {
-    async fn report_store_group(
+impl StoreService {
+    pub(crate) async fn report_store_group(
         &self,
         request: Request<pb::StoreGroupStatus>,
     ) -> RpcResult<pb::StoreGroupRevision> {
@@ -229,7 +227,7 @@ impl pb::store_group_reports_server::StoreGroupReports for StoreService {
         answer(recorded.await)
     }
 
-    async fn report_replicated_stores(
+    pub(crate) async fn report_replicated_stores(
         &self,
         request: Request<pb::StoreReport>,
     ) -> RpcResult<pb::StoreReportResponse> {
@@ -245,7 +243,7 @@ impl pb::store_group_reports_server::StoreGroupReports for StoreService {
         answer(taken.await)
     }
 
-    async fn report_group_copy(
+    pub(crate) async fn report_group_copy(
         &self,
         request: Request<pb::StoreReport>,
     ) -> RpcResult<pb::StoreReportResponse> {
