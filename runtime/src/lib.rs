@@ -15,8 +15,8 @@
 //! quota, and is preempted for others, so a busy loop neither blocks them nor survives its stop.
 //!
 //! Every way a guest could take more than its share has a named limit: [`MEMORY_DEFAULT`],
-//! [`LOG_RATE_MAX`], [`REQUESTS_MAX`], [`REQUESTS_QUEUED_MAX`], [`PIPE_BUFFER_MAX`], [`BACKLOG_MAX`],
-//! [`INBOX_MAX`], [`LINE_MAX`], [`MEMORY_ENTRY_COST`], [`OPEN_FILES_MAX`], [`PATH_MAX`],
+//! [`LOG_RATE_MAX`], [`REQUESTS_MAX`], [`REQUESTS_QUEUED_MAX`], `PIPE_BUFFER_MAX`, [`BACKLOG_MAX`],
+//! [`INBOX_MAX`], [`LINE_MAX`], [`MEMORY_ENTRY_COST`], [`OPEN_FILES_MAX`], `PATH_MAX`,
 //! [`CODE_CACHE_MAX`], and those of its grant.
 //!
 //! The modules are layers. Each imports only from those below it:
@@ -28,11 +28,12 @@
 //! | `trigger` | the ways of invoking a component |
 //! | `host` | the interfaces that a component imports, and the engines that link them |
 //! | `code` | compiles and caches code |
-//! | `limits` | accounts for memory, descriptors and log lines |
+//! | `limits` | accounts for instances' memory and log lines |
 //! | `os` | the process's heap, its kernel confinement and its channel to the daemon |
 //!
 //! This crate is optimised for size. Its hot code is in `skep-executor`, which also accounts for CPU time,
-//! `skep-host-calls` and `skep-http`.
+//! `skep-host-calls` and `skep-http`. The parts that need no engine are in `skep-runtime-base`,
+//! `skep-storage` and the crates of `runtime/clients/`.
 
 mod code;
 mod confined;
@@ -63,7 +64,7 @@ pub use host::engine::capacity::ProcessLimits;
 pub use host::files::WritableLayer;
 pub use host::files::blobs::delete_abandoned_blobs;
 pub use host::files::{
-    FileTree, ImageFiles, MEMORY_ENTRY_COST, OPEN_FILES_MAX, PATH_MAX, PathStat, Space, TaskFile,
+    FileTree, ImageFiles, MEMORY_ENTRY_COST, OPEN_FILES_MAX, PathStat, TaskFile,
 };
 pub use host::files::{ImageListing, follow_image, list_image};
 pub use host::http::{HttpBody, HttpError, ServedBody, Stream};
@@ -75,9 +76,6 @@ pub use host::network::datagram::{
     DATAGRAM_COST, DATAGRAM_MAX, Datagram, INBOX_MAX, Inbox, InboxHandle, inbox,
 };
 pub use host::network::listener::{BACKLOG_MAX, Listener, ListenerHandle, listener};
-pub use host::network::pipe::Backlog;
-pub use host::network::pipe::{PIPE_BUFFER_MAX, Pipe, PipeReader, PipeWriter};
-pub use host::network::requests::RequestCounter;
 pub use host::network::{Answerer, Connection, Network, NetworkError, Server};
 pub use host::otel::{Telemetry, TelemetrySignal};
 pub use host::outbound::connector::ServerConnector;
@@ -88,18 +86,9 @@ pub use host::plan::{
 pub use host::snapshot::Snapshot;
 pub use host::sockets::upstream_addresses;
 pub use host::stdio::{LINE_MAX, LineLog};
-pub use host::stores::backend::{
-    KeyPage, KeyValueStore, SqlConnection, SqlRows, SqlValue, StoreError, StoreResult, Stores,
-};
-pub use limits::descriptors::{FileShare, FileSlot};
-pub use limits::disk_reserve::DiskReserve;
 pub use limits::memory::{INSTANCE_COST, MEMORY_DEFAULT};
 pub use limits::outcome::Outcome;
 pub use limits::rate::{LOG_BURST_MAX, LOG_RATE_MAX};
-pub use limits::sql_disk::{PageSums, SqlDisk, SqlDiskLimits};
-pub use limits::sql_math::add_sql_math;
-pub use limits::sql_memory::SqlMemory;
-pub use limits::sql_state::SqlState;
 pub use os::heap::{configure_heap, give_back_memory};
 pub use os::kernel::withhold_descriptors;
 pub use os::kernel::{Confinement, DirectoryAccess};

@@ -11,7 +11,8 @@ use skep_api::{
     PeerNode, Task, TaskState, TaskStatus,
 };
 use skep_images::ImageStore;
-use skep_runtime::{DiskReserve, Runtime, TaskFile, TenantLoad, Tenants};
+use skep_runtime::{Runtime, TaskFile, TenantLoad, Tenants};
+use skep_storage::DiskReserve;
 use skep_store::NodeStores;
 use skep_worker_core::Contact;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -576,7 +577,8 @@ fn start_stores(
         managers: managers.clone(),
         mesh: links.map(|links| Arc::new(links.clone()) as _),
         volumes: Arc::new(volumes.clone()),
-        tenants,
+        tenants: tenants
+            .map(|all| -> skep_store::Tenants { Arc::new(move |grant| Arc::new(all.get(grant))) }),
         conditions: config.conditions.clone(),
     };
     NodeStores::start(host, |server| {

@@ -25,9 +25,9 @@
 //! the group. Users' commands arrive as jobs, and make the same calls. Only a tenant's confined
 //! process opens its databases. The runtime serves stores in Redis itself.
 //!
-//! Stores have their own blocking threads. The runtime gives SQLite a memory budget per task, and
-//! keeps temporary files within the quota and the disk reserve, so open databases only through
-//! `sqlite::database::connect`.
+//! Stores have their own blocking threads. `skep-sqlite-limits` gives SQLite a memory budget per
+//! task, and keeps temporary files within the quota and the disk reserve, so open databases only
+//! through `sqlite::database::connect`.
 //!
 //! A guest's SQL connection is a *session* (`store::sql`), which borrows one of SQLite's for each
 //! call. It keeps that during a transaction, or permanently once the authorizer has seen it gain
@@ -79,7 +79,7 @@ mod transfer;
 pub use backup::lineage::record_empty_volume;
 pub use home::confined::serve_confined;
 pub use home::directory::stores_on_disk;
-pub use host::{Host, Mesh, PathWatch, Stream, Volumes};
+pub use host::{Host, Mesh, PathWatch, Stream, Tenants, Volumes};
 pub use node::{NodeStores, StoreServer};
 pub use replicated::{complete_store, holds_replicated_stores};
 pub use store::archive::{check_store_export, pack_store};

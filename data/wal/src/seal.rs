@@ -1,6 +1,6 @@
 //! Where a log must end. Without this, a damaged frame looks like the end of the log.
 //!
-//! Only the working copy of a replicated store has seals. SQLite's VFS in `skep_runtime` writes one
+//! Only the working copy of a replicated store has seals. SQLite's VFS in `skep_sqlite_limits` writes one
 //! before a commit becomes visible, and an empty one before the log restarts.
 
 use std::fs::File;

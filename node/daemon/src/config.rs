@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use skep_api::{Bytes, Generic};
-use skep_runtime::DiskReserve;
+use skep_storage::DiskReserve;
 
 use crate::addr;
 

@@ -22,7 +22,7 @@ use axum::response::Response;
 use rustix::io::Errno;
 use skep_api::NodeCondition::{DiskFull, DiskReadOnly, DiskStalled};
 use skep_api::{Bytes, Error, NodeCondition, NodeConditions, RaisedCondition};
-use skep_runtime::DiskReserve;
+use skep_storage::DiskReserve;
 use skep_wire::{from_status, to_status};
 use tonic::Status;
 

@@ -206,7 +206,7 @@ pub(crate) enum Call {
     /// The response is a `Result` with the number of an error.
     SetMode {
         space: usize,
-        change: crate::host::files::ModeChange,
+        change: skep_storage::ModeChange,
     },
     /// The response is an optional `Capacity`.
     Capacity {

@@ -5,9 +5,9 @@ use std::task::Poll;
 
 use bytes::Buf;
 use serde::{Deserialize, Serialize};
+use skep_runtime_base::{PIPE_BUFFER_MAX, Pipe, PipeReader, PipeWriter};
 
 use crate::os::channel::{Frame, Stream};
-use crate::{PIPE_BUFFER_MAX, Pipe, PipeReader, PipeWriter};
 
 /// Ends one direction. A stream that closes without it resets the connection.
 #[derive(Serialize, Deserialize)]

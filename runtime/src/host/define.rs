@@ -2,6 +2,8 @@
 
 use std::pin::Pin;
 
+use skep_runtime_base::Charge;
+use skep_storage::{StoreError, StoreResult};
 use wasmtime::component::{ComponentNamedList, Lift, Lower, Resource, ResourceType};
 use wasmtime::{Result, StoreContextMut};
 
@@ -9,8 +11,6 @@ use super::Definitions;
 use crate::host::http::enter_caller;
 use crate::host::state::{HasState, State, StoreData};
 use crate::host::task::Task;
-use crate::limits::memory::Charge;
-use crate::{StoreError, StoreResult};
 
 /// The part of a call that waits, without access to the instance. An `Err` traps.
 pub(super) type Call<T> = Result<Pin<Box<dyn Future<Output = T> + Send>>>;

@@ -12,6 +12,7 @@ use http::{Request, Response, StatusCode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use skep_api::{LlmEndpoint, OrderBy, excerpt};
+use skep_runtime_base::Refusal;
 use wasmtime::Result;
 use wasmtime::component::{ComponentType, Lift, Lower};
 
@@ -21,7 +22,6 @@ use super::state::State;
 use super::task::Task;
 use super::{Definitions, Interface};
 use crate::Outcome;
-use crate::limits::memory::Refusal;
 
 pub(super) const INTERFACES: &[Interface] =
     &[("fermyon:spin/llm", define), ("fermyon:spin/llm@2.0.0", define)];

@@ -25,7 +25,7 @@ mod llm;
 mod logging;
 mod missing;
 #[cfg(feature = "mqtt")]
-pub(crate) mod mqtt;
+mod mqtt;
 #[cfg(feature = "mysql")]
 mod mysql;
 pub(crate) mod network;

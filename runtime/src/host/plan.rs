@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use http::{HeaderMap, Method, StatusCode};
 use skep_api::{Bytes, Grant, GrantExtension, SecretBytes, WorkloadKind};
+use skep_storage::{Space, Stores};
 
-use crate::{Network, Space, Stores};
+use crate::Network;
 
 /// Everything that one task runs with. It can reach nothing else.
 pub struct Plan {

@@ -3,13 +3,13 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use skep_runtime_base::Charge;
 use wasmtime::component::{
     Destination, FutureReader, Lift, Lower, StreamProducer, StreamReader, StreamResult, VecBuffer,
 };
 use wasmtime::{Result, StoreContextMut};
 
 use crate::host::state::StoreData;
-use crate::limits::memory::Charge;
 
 /// A stream, and the future that tells how it ended.
 pub(super) type Streamed<T, E> = (StreamReader<T>, FutureReader<Result<(), E>>);

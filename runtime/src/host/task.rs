@@ -8,6 +8,8 @@ use parking_lot::Mutex;
 use skep_api::variables::SKEP_ENTRY_SCRIPT;
 use skep_api::{Limits, WorkloadKind};
 use skep_executor::Account;
+use skep_outbound::Pool;
+use skep_runtime_base::MemoryBudget;
 use tokio_util::sync::CancellationToken;
 
 use crate::StartError;
@@ -17,13 +19,12 @@ use crate::host::files::Tree;
 use crate::host::http::AppHandler;
 use crate::host::lifecycle::StopSignals;
 use crate::host::network::listener::ListenerCloser;
-use crate::host::outbound::{Destinations, Pool};
+use crate::host::outbound::Destinations;
 use crate::host::profile::Profiler;
 use crate::host::scope::Scope;
 use crate::host::sockets::SocketQuota;
 use crate::host::stdio::{LogThrottle, Streams};
 use crate::host::stores::redis::with_redis;
-use crate::limits::memory::MemoryBudget;
 use crate::{ImageFiles, Network, Output, Plan, PlanExtension, PlanFile, Tracer};
 
 /// A started plan.
@@ -49,7 +50,7 @@ pub(crate) struct Task {
     #[cfg(feature = "mqtt")]
     pub(crate) has_client_id_notice: Arc<AtomicBool>,
     #[cfg(feature = "mqtt")]
-    pub(crate) client_ids: Arc<crate::host::mqtt::ClientIds>,
+    pub(crate) client_ids: Arc<skep_mqtt::ClientIds>,
     pub(crate) profiler: Arc<Profiler>,
     pub(crate) throttle: LogThrottle,
     pub(crate) stops: StopSignals,

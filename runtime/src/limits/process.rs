@@ -1,22 +1,11 @@
 //! The kernel's limits on this process.
 
-use std::sync::{Arc, LazyLock};
-
 use rustix::process::{Resource, getrlimit};
-use skep_api::DescriptorShares;
-
-use super::slots::SlotPool;
 
 /// Address space that the node keeps: the binary, thread stacks and the allocator's arenas.
 const NODE_ADDRESS_SPACE: u64 = 1 << 30;
 
 pub(crate) const IS_32_BIT: bool = cfg!(target_pointer_width = "32");
-
-/// One slot for each file descriptor that guests hold in volumes, images and stores. Eight let a
-/// task open a database and its journals.
-pub(crate) static FILE_SLOTS: LazyLock<Arc<SlotPool>> = LazyLock::new(|| {
-    SlotPool::new(DescriptorShares::of(getrlimit(Resource::Nofile).current).files, 8)
-});
 
 pub(crate) fn has_address_limit() -> bool {
     address_third().is_some()

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use skep_api::variables::SKEP_ENTRY_SCRIPT;
 use skep_api::{EntryScript, Error, excerpt};
+use skep_runtime_base::Pipe;
 use tokio_util::sync::CancellationToken;
 
 use super::Sandbox;
@@ -17,7 +18,7 @@ use crate::host::task::Task;
 use crate::trigger::http::{Handler, Visit};
 use crate::{
     Child, ChildRequest, Component, Connection, FileTree, Inbox, Listener, Network, NetworkError,
-    Outcome, Pipe, ShellCode,
+    Outcome, ShellCode,
 };
 
 /// How long a program of an entry script may listen before it is taken for another server. One that

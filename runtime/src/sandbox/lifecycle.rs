@@ -42,7 +42,7 @@ pub(super) async fn run(
         }
     };
     task.family.end().await;
-    let outcome = task.memory.eviction().unwrap_or(outcome);
+    let outcome = task.memory.eviction().map_or(outcome, Into::into);
     // The daemon may exit next, so the rest of the grace period goes to the send buffers.
     if task.stops.requested.is_cancelled() {
         task.stops.killed.run_until_cancelled(task.sockets.overflows_sent()).await;

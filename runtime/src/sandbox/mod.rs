@@ -70,7 +70,7 @@ pub struct SandboxStats {
     pub outcomes: RequestOutcomes,
     /// The last of its HTTP requests.
     pub latest_requests: skep_api::LatestRequests,
-    /// See [`RequestCounter::unanswered`](crate::RequestCounter::unanswered).
+    /// See [`RequestCounter::unanswered`](skep_runtime_base::RequestCounter::unanswered).
     pub unanswered: u64,
     /// Whether it has written outside its mounts.
     pub has_written_layer: bool,

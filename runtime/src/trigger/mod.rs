@@ -97,7 +97,7 @@ pub(crate) trait Running: Any + Send + Sync {
     }
 
     /// Its last HTTP requests, if it serves any.
-    fn request_counter(&self) -> Option<&crate::RequestCounter> {
+    fn request_counter(&self) -> Option<&skep_runtime_base::RequestCounter> {
         None
     }
 

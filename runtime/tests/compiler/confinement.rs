@@ -15,7 +15,9 @@ use std::time::Duration;
 use rustix::process::{Pid, test_kill_process};
 use serde::{Deserialize, Serialize};
 use skep_api::TenantGrant;
-use skep_runtime::{Confinement, DirectoryAccess, Pipe, TenantLoad, Tenants};
+use skep_runtime::{Confinement, DirectoryAccess, TenantLoad, Tenants};
+use skep_runtime_base::Pipe;
+use skep_storage::StoreProcesses;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;

@@ -14,9 +14,10 @@ use sha2::Digest as _;
 use skep_api::{Digest, Grant, Limits};
 use skep_runtime::{
     Answerer, Component, Connection, Datagram, HttpBody, Inbox, InboxHandle, Listener,
-    ListenerHandle, Network, NetworkError, Outcome, Output, OutputStream, Pipe, Plan, Runtime,
+    ListenerHandle, Network, NetworkError, Outcome, Output, OutputStream, Plan, Runtime,
     RuntimeConfig, Sandbox, Server, Visit, inbox, listener,
 };
+use skep_runtime_base::Pipe;
 
 /// A generous timeout, for busy machines.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use skep_api::{Bytes, SecretBytes};
-use skep_runtime::{
-    DiskReserve, FileData, Outcome, PlanDir, PlanExtension, PlanFile, Space, WritableLayer,
-};
+use skep_runtime::{FileData, Outcome, PlanDir, PlanExtension, PlanFile, WritableLayer};
+use skep_storage::{DiskReserve, Space};
 
 use crate::bench::{Bench, LIMIT, Stage};
 use crate::files::{file, memory, volume};

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use cap_std::ambient_authority;
 use cap_std::fs::Dir;
 use skep_api::{Bytes, SecretBytes};
-use skep_runtime::{
-    DiskReserve, FileData, OPEN_FILES_MAX, Outcome, PlanDir, PlanDirSource, PlanFile, Space,
-};
+use skep_runtime::{FileData, OPEN_FILES_MAX, Outcome, PlanDir, PlanDirSource, PlanFile};
+use skep_storage::{DiskReserve, Space};
 
 use crate::bench::{Bench, Stage};
 

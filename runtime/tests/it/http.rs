@@ -8,7 +8,8 @@ use http_body_util::{BodyExt, Full};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use skep_api::{Bytes as Size, Limits};
-use skep_runtime::{Outcome, OutputStream, Pipe, PlanDir, PlanDirSource, Sandbox};
+use skep_runtime::{Outcome, OutputStream, PlanDir, PlanDirSource, Sandbox};
+use skep_runtime_base::Pipe;
 
 use crate::bench::{Bench, CLIENT, HERE, LIMIT, Stage};
 

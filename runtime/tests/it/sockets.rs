@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::Limits;
-use skep_runtime::{Outcome, PIPE_BUFFER_MAX};
+use skep_runtime::Outcome;
+use skep_runtime_base::PIPE_BUFFER_MAX;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::bench::{Bench, FORBIDDEN, HERE, LIMIT, Stage};

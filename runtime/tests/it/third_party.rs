@@ -4,7 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use skep_api::{Bytes, Grant, Limits, WorkloadKind};
-use skep_runtime::{Component, Outcome, Pipe};
+use skep_runtime::{Component, Outcome};
+use skep_runtime_base::Pipe;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::bench::{Bench, CLIENT, LIMIT, Stage, digest};

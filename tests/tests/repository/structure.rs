@@ -31,6 +31,14 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("skep-executor", &["skep-api"]),
     ("skep-host-calls", &[]),
     ("skep-http", &[]),
+    ("skep-runtime-base", &["skep-api"]),
+    ("skep-sqlite-limits", &["skep-api", "skep-runtime-base", "skep-storage"]),
+    ("skep-storage", &["skep-api", "skep-runtime-base"]),
+    ("skep-outbound", &["skep-api", "skep-runtime-base"]),
+    ("skep-postgres", &["skep-api", "skep-outbound", "skep-runtime-base"]),
+    ("skep-mysql", &["skep-outbound"]),
+    ("skep-redis", &["skep-outbound"]),
+    ("skep-mqtt", &["skep-api", "skep-outbound"]),
     (
         "skep-runtime",
         &[
@@ -40,6 +48,13 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "skep-executor",
             "skep-host-calls",
             "skep-http",
+            "skep-mqtt",
+            "skep-mysql",
+            "skep-outbound",
+            "skep-postgres",
+            "skep-redis",
+            "skep-runtime-base",
+            "skep-storage",
             "skep-tls",
         ],
     ),
@@ -67,7 +82,9 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "skep-data-core",
             "skep-durable",
             "skep-replication",
-            "skep-runtime",
+            "skep-runtime-base",
+            "skep-sqlite-limits",
+            "skep-storage",
             "skep-wal",
             "skep-wire",
         ],
@@ -86,6 +103,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "skep-images",
             "skep-wire",
             "skep-template",
+            "skep-runtime-base",
+            "skep-storage",
             "skep-store",
         ],
     ),
@@ -138,6 +157,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "skep-images",
             "skep-manager",
             "skep-runtime",
+            "skep-storage",
             "skep-tls",
             "skep-wire",
             "skep-worker",
@@ -276,6 +296,28 @@ fn dependencies_point_down_only() -> Result<()> {
                     .filter(|name| !allowed.contains(name))
                     .map(|name| format!("{} must not depend on {name}", package.name)),
             ),
+        }
+    }
+    fine(&problems)
+}
+
+#[test]
+fn stores_and_database_clients_do_not_reach_wasmtime() -> Result<()> {
+    let metadata = metadata()?;
+    let nodes = &metadata.resolve.as_ref().context("the dependencies are resolved")?.nodes;
+    let mut problems = Vec::new();
+    for package in members(&metadata) {
+        let path = package.manifest_path.strip_prefix(&metadata.workspace_root)?;
+        if !path.starts_with("data") && !path.starts_with("runtime/clients") {
+            continue;
+        }
+        let (mut reached, mut pending) = (BTreeSet::new(), vec![&package.id]);
+        while let Some(id) = pending.pop() {
+            let direct = nodes.iter().filter(|node| node.id == *id).flat_map(|it| &it.dependencies);
+            pending.extend(direct.filter(|id| reached.insert(*id)));
+        }
+        if reached.iter().any(|id| metadata[*id].name == "wasmtime") {
+            problems.push(format!("{} must not depend on wasmtime, even indirectly", package.name));
         }
     }
     fine(&problems)

@@ -24,7 +24,8 @@ use rustix::io::Errno;
 use skep_api::bus::{BusDevice, BusOffer};
 use skep_api::{Device, Error, ErrorKind};
 use skep_runtime::bus::{self, BusError, Code};
-use skep_runtime::{NetworkError, Output, Pipe};
+use skep_runtime::{NetworkError, Output};
+use skep_runtime_base::Pipe;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 

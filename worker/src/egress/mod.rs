@@ -39,7 +39,8 @@ use skep_api::{
     DescriptorShares, Destination, Grant, HOST_GATEWAY, HOST_GATEWAY_NAME, Id, PeerNode, Protocol,
     Task, TaskState,
 };
-use skep_runtime::{Backlog, NetworkError, Output, OutputStream, Pipe};
+use skep_runtime::{NetworkError, Output, OutputStream};
+use skep_runtime_base::{Backlog, Pipe};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 

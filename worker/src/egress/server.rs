@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::select_ok;
 use skep_api::{Grant, HOST_GATEWAY, HOST_GATEWAY_NAME, Id, Protocol, ServerAddress, Task};
-use skep_runtime::Pipe;
+use skep_runtime_base::Pipe;
 
 use super::rule::judge;
 use super::{NodeEgress, TaskEgress, allowed};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use rustix::net::sockopt::set_socket_linger;
-use skep_runtime::{Pipe, PipeReader, PipeWriter};
+use skep_runtime_base::{Pipe, PipeReader, PipeWriter};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};

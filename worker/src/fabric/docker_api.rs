@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use skep_api::{DockerApi, GrantExtension, Id, Task};
-use skep_runtime::Pipe;
+use skep_runtime_base::Pipe;
 use tokio::sync::Semaphore;
 
 use super::{Fabric, TaskNetwork};

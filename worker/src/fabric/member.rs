@@ -11,9 +11,9 @@ use skep_api::{
     Id, NetworkGrant, Node, PortConfig, Protocol, PublishMode, Service, Task, WorkloadKind,
 };
 use skep_runtime::{
-    Connection, Datagram, Inbox, Listener, ListenerHandle, NetworkError, Output, Pipe,
-    RequestCounter, inbox, listener,
+    Connection, Datagram, Inbox, Listener, ListenerHandle, NetworkError, Output, inbox, listener,
 };
+use skep_runtime_base::{Pipe, RequestCounter};
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 

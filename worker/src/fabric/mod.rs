@@ -30,7 +30,8 @@ use parking_lot::RwLock;
 use skep_api::{
     Assignment, CollectMap, Id, NameTable, Network, NetworkGrant, Node, OrderBy, Service, Task,
 };
-use skep_runtime::{Answerer, Connection, HttpBody, Inbox, Listener, NetworkError, Pipe, Server};
+use skep_runtime::{Answerer, Connection, HttpBody, Inbox, Listener, NetworkError, Server};
+use skep_runtime_base::Pipe;
 use tokio::sync::watch;
 
 pub(crate) use datagrams::{CLIENT_IDLE, Table};

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use skep_api::{Id, Node, PortRoute, RoutedTask, Service};
-use skep_runtime::Pipe;
+use skep_runtime_base::Pipe;
 use tokio::net::UdpSocket;
 
 use super::datagrams::{CLIENT_IDLE, Table};

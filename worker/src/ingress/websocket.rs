@@ -9,7 +9,8 @@ use hyper::body::Frame;
 use hyper::upgrade::OnUpgrade;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use skep_runtime::{HttpBody, HttpError, Pipe, send_websocket_frames, set_websocket_headers};
+use skep_runtime::{HttpBody, HttpError, send_websocket_frames, set_websocket_headers};
+use skep_runtime_base::Pipe;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, copy, split};
 use tokio_util::sync::CancellationToken;
 

@@ -3,7 +3,7 @@
 use std::io;
 
 use futures_util::{FutureExt, future};
-use skep_runtime::{PIPE_BUFFER_MAX, Pipe};
+use skep_runtime_base::{PIPE_BUFFER_MAX, Pipe};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 
 /// The buffer of a connection that carries only short messages.

@@ -122,7 +122,7 @@ impl TcpConnection {
         socket.read_ahead();
         if let TlsStream::Client(sender) = &mut self.io {
             // The default limit splits a full write, because of the records' overhead.
-            sender.get_mut().1.set_buffer_limit(Some(2 * skep_runtime::PIPE_BUFFER_MAX));
+            sender.get_mut().1.set_buffer_limit(Some(2 * skep_runtime_base::PIPE_BUFFER_MAX));
         }
         Ok(Self::new(self.io, line))
     }

@@ -9,7 +9,8 @@ use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use skep_api::{Assignment, CallingTask, PeerPlace, PortConfig};
-use skep_runtime::{Connection, Inbox, Network as _, PIPE_BUFFER_MAX};
+use skep_runtime::{Connection, Inbox, Network as _};
+use skep_runtime_base::PIPE_BUFFER_MAX;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 

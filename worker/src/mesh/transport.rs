@@ -9,7 +9,7 @@ use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
     AckFrequencyConfig, ClientConfig, Endpoint, EndpointConfig, ServerConfig, TransportConfig,
 };
-use skep_runtime::PIPE_BUFFER_MAX;
+use skep_runtime_base::PIPE_BUFFER_MAX;
 use tokio::net::TcpListener;
 
 use super::coalesce::CoalescingRuntime;

@@ -17,7 +17,8 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use rustix::termios::{QueueSelector, tcflush};
-use skep_runtime::{NetworkError, Output, OutputStream, PIPE_BUFFER_MAX, Pipe};
+use skep_runtime::{NetworkError, Output, OutputStream};
+use skep_runtime_base::{PIPE_BUFFER_MAX, Pipe};
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;

@@ -3,7 +3,8 @@
 use cap_std::ambient_authority;
 use cap_std::fs::Dir;
 use skep_api::{Bytes, Error, VOLUME_SIZE_LABEL};
-use skep_runtime::{FileTree, Space};
+use skep_runtime::FileTree;
+use skep_storage::Space;
 
 use super::volumes::{VolumeError, Volumes};
 

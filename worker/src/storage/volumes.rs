@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use skep_api::{Bytes, DirGrant, DirSource, Error, ErrorKind, Id, STACK_LABEL, Task, VolumeReport};
 use skep_durable::Replacement;
-use skep_runtime::{DiskReserve, Space};
+use skep_storage::{DiskReserve, Space};
 use skep_wire::pb;
 use tokio::sync::watch;
 

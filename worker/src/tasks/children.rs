@@ -6,7 +6,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use skep_api::{Error, ErrorKind, Id, Task};
-use skep_runtime::{CapturedOutput, Child, ChildRequest, Outcome, OutputStream, Pipe, ShellCode};
+use skep_runtime::{CapturedOutput, Child, ChildRequest, Outcome, OutputStream, ShellCode};
+use skep_runtime_base::Pipe;
 
 use super::engine::{Engine, Running, check_result};
 use crate::fabric::{Fabric, Member};

@@ -15,11 +15,11 @@ use skep_api::{
     TenantGrant, Time, TriggerGrant, WorkloadKind,
 };
 use skep_images::{ImageStore, RunnableImage, RunnablePart};
+pub(crate) use skep_runtime::Stream;
 use skep_runtime::{
     AppPart, Child, ChildRequest, Component, FileTree, HttpBody, ImageFiles, Outcome, Plan,
     PlanExtension, Runtime, Sandbox, SandboxStats, ShellCode, Snapshot, TenantRuntime, Tenants,
 };
-pub(crate) use skep_store::Stream;
 use skep_worker_core::Usage;
 
 use super::attachment::Attachment;

@@ -18,7 +18,8 @@ use hyper::header::{CONTENT_TYPE, HeaderMap};
 use hyper::{Request, StatusCode};
 use skep_api::{HealthGrant, HealthRequest, Probe, StartConditions, WorkloadKind};
 use skep_http::{Upgrades, handshake};
-use skep_runtime::{HttpBody, Pipe};
+use skep_runtime::HttpBody;
+use skep_runtime_base::Pipe;
 use skep_worker_core::{Health, HealthState};
 use tokio_util::task::AbortOnDropHandle;
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use skep_api::{Assignment, Bytes, CollectMap, Id, LatestRequests, RequestOutcomes, Service, Task};
-use skep_runtime::{RequestCounter, RequestCounts, SandboxStats};
+use skep_runtime::{RequestCounts, SandboxStats};
+use skep_runtime_base::RequestCounter;
 use tokio::sync::Notify;
 
 use crate::tasks::engine::Running;

@@ -12,9 +12,10 @@ use skep_api::{
 };
 use skep_images::RunnableImage;
 use skep_runtime::{
-    DiskReserve, FileData, Plan, PlanDir, PlanDirSource, PlanExtension, PlanFile, Space,
+    FileData, Output, OutputStream, Plan, PlanDir, PlanDirSource, PlanExtension, PlanFile,
     TemplateInputs, WritableLayer,
 };
+use skep_storage::{DiskReserve, Space};
 use skep_worker_core::WantedSet;
 
 use crate::storage::binds::Binds;
@@ -232,6 +233,16 @@ fn plan_dir(
         }
     };
     Ok(PlanDir { path: dir.path.clone(), source, read_only: dir.read_only })
+}
+
+/// Writes lines to a task's standard error, without keeping its log open.
+pub(crate) fn error_log(output: &Arc<dyn Output>) -> impl Fn(&str) + Send + Sync + use<> {
+    let output = Arc::downgrade(output);
+    move |line: &str| {
+        if let Some(output) = output.upgrade() {
+            output.line(OutputStream::Stderr, line.as_bytes());
+        }
+    }
 }
 
 #[cfg(test)]

@@ -14,7 +14,8 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioExecutor;
 use skep_api::{Id, Task};
 use skep_http::{ResponseBody, ServerBuilder, Service, response_body};
-use skep_runtime::{Connection, Inbox, Listener, Network, NetworkError, Pipe, Server};
+use skep_runtime::{Connection, Inbox, Listener, Network, NetworkError, Server};
+use skep_runtime_base::Pipe;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 const HOST: &str = "update-lock.internal";

@@ -1,6 +1,6 @@
 //! The segments of a generation's snapshot.
 
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 use skep_wal::Segment;
 
 use crate::capture::Follower;

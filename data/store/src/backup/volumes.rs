@@ -224,10 +224,10 @@ impl Volume {
         let mut archive = Measured { output, sum: Checksum::default(), pieces };
         // The target gets the digest but not the recipient, so its readers cannot test a guess.
         archive.sum.update(plan.recipient.as_bytes());
-        let (files, mut trailer) = (self.all.files(&volume)?, Trailer::default());
+        let (files, mut trailer) = (self.all.data_space(&volume)?, Trailer::default());
         let mut warn = |flaw: String| trailer.flaws.add(&flaw);
         let needs_copies = files.back_up_live(copies_since, &mut archive, &mut warn)?;
-        if !files.is_same_directory(&self.all.files(&volume)?) {
+        if !files.is_same_directory(&*self.all.data_space(&volume)?) {
             return Err(unavailable("the volume was replaced during its backup"));
         }
         (trailer.volume, trailer.labels) = (volume.clone(), self.all.labels(&volume));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use skep_api::{NodeCondition, NodeConditions};
-use skep_runtime::{StoreError, StoreResult};
+use skep_storage::{StoreError, StoreResult};
 
 use super::{CALL_TIME_MAX, failed};
 

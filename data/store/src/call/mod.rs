@@ -7,7 +7,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use skep_api::{Bytes, StoreSpec};
-use skep_runtime::{StoreError, StoreResult};
+use skep_storage::{StoreError, StoreResult};
 use skep_wire::pb;
 
 pub(crate) const KEY_BYTES_MAX: usize = StoreSpec::KEY_BYTES_MAX;

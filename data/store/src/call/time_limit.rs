@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 use tokio::sync::Notify;
 
 use super::{CALL_TIME_MAX, failed};

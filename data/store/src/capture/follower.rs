@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 use skep_wal::{Capture, FollowerId, Mark, Progress, Segment, StoreFile, StoreFiles};
 use tokio::sync::watch;
 

@@ -17,7 +17,7 @@ use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use skep_api::{Id, StoreRecord};
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 use skep_wal::{Capture, Mark, Segment, Start, StoreFile};
 
 pub(crate) use self::follower::Follower;

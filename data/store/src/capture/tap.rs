@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use skep_runtime::{StoreError, StoreResult};
+use skep_storage::{StoreError, StoreResult};
 use skep_wal::{Capture, StoreFile, StoreFiles};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};

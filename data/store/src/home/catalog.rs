@@ -9,7 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use skep_api::{Id, Node, NodeStoreGrant, StoreRecord, StoreTable, Tombstone};
 use skep_data_core::{IdentityFile, Inventory};
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 use skep_wire::pb;
 use tokio::runtime::Handle;
 use tokio::sync::watch;

@@ -6,7 +6,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use skep_api::{Bytes, HostedStore, Id, StoreRecord, StoreTable};
-use skep_runtime::{DiskReserve, Pipe, SqlDisk};
+use skep_runtime_base::Pipe;
+use skep_sqlite_limits::SqlDisk;
+use skep_storage::DiskReserve;
 use skep_wal::StoreFile;
 use tokio::io::AsyncReadExt;
 

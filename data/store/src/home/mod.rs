@@ -23,12 +23,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use skep_api::{HostedStore, Id, NodeConditions, StoreRecord, StoreTable, TenantGrant};
-use skep_runtime::{DiskReserve, StoreError, StoreResult, TenantRuntime, Tenants};
+use skep_storage::{DiskReserve, StoreError, StoreResult};
 use tokio::sync::{OnceCell, Semaphore, watch};
 use tokio::time::timeout;
 
 use crate::call::conditions::explain;
 use crate::call::{Request, Response, failed};
+use crate::host::{TenantRuntime, Tenants};
 use crate::sqlite::Durability;
 use crate::store::sql::Session;
 use crate::store::tenant::{self, CallLimits};
@@ -161,7 +162,7 @@ impl Home {
 
     pub(crate) fn tenant(&self, grant: &TenantGrant) -> StoreResult<TenantRuntime> {
         let tenants = self.tenants.as_ref().ok_or_else(|| failed("this node cannot run tenants"));
-        Ok(tenants?.get(grant))
+        Ok(tenants?(grant))
     }
 
     /// Waits briefly until the table lists a store. Using an unlisted one fails with its own error.

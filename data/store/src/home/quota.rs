@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use skep_api::{Id, StoreRecord, StoreTable};
-use skep_runtime::{Space, SqlDisk};
+use skep_sqlite_limits::SqlDisk;
+use skep_storage::Space;
 
 use super::Home;
 use crate::call::Request;

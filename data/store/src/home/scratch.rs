@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 
 use super::Home;
 use super::directory::remove_directory;

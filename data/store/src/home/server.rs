@@ -4,7 +4,7 @@
 use std::io;
 
 use skep_api::{Id, Node, StoreRecord, StoreTable};
-use skep_runtime::StoreError;
+use skep_storage::StoreError;
 use tokio::io::AsyncWriteExt;
 
 use super::{Home, TABLE_WAIT};

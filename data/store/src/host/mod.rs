@@ -6,10 +6,21 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use skep_api::{Error, Id, Node, NodeConditions, Result, StorageGrant, StoreRecord, TenantStorage};
-pub use skep_runtime::Stream;
-use skep_runtime::{DiskReserve, FileTree, Space, Tenants};
+use skep_api::{
+    Error, Id, Node, NodeConditions, Result, StorageGrant, StoreRecord, TenantGrant, TenantStorage,
+};
+use skep_storage::{DiskReserve, Space, StoreProcesses};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::transport::Channel;
+
+/// Returns a tenant's processes, whose quotas follow the grant from then on.
+pub type Tenants = Arc<dyn Fn(&TenantGrant) -> TenantRuntime + Send + Sync>;
+pub(crate) type TenantRuntime = Arc<dyn StoreProcesses>;
+
+/// A reliable byte stream.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 /// The node on which stores run.
 pub struct Host {
@@ -56,8 +67,8 @@ pub trait Volumes: Send + Sync {
     -> Result<Arc<Space>>;
     /// The names of those that are not anonymous.
     fn named(&self) -> Vec<String>;
-    /// The files of a volume.
-    fn files(&self, name: &str) -> Result<FileTree>;
+    /// A volume's data directory.
+    fn data_space(&self, name: &str) -> Result<Arc<Space>>;
     /// Fills a volume from an archive, completely or not at all. Fails if a task uses it. Needs the
     /// context of a tokio runtime.
     fn restore(&self, name: &str, grant: &StorageGrant, archive: &mut dyn Read) -> Result<()>;

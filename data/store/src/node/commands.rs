@@ -12,7 +12,7 @@
 
 use prost::Message;
 use skep_api::{Bytes, Id, StoreHome, StoreRecord};
-use skep_runtime::{StoreError, StoreResult};
+use skep_storage::{StoreError, StoreResult};
 use skep_wire::pb::access_store::Access;
 use skep_wire::{STORE_DATA_BYTES_MAX, pb};
 

@@ -9,7 +9,7 @@
 
 use prost::Message;
 use skep_api::{Id, Node, StoreHome, StoreRecord, TenantGrant};
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 use skep_wire::pb;
 use skep_wire::pb::access_store::Access;
 use skep_wire::pb::group_job::Job as GroupJob;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{Id, StoreRecord};
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 use skep_wire::{from_status, is_unknown_or_denied};
 use tonic::Code;
 

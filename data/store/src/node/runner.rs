@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use skep_api::{Id, StoreHome, StoreRecord, TenantGrant};
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 use skep_wire::pb::store_job_reply::Reply;
 use skep_wire::{STORE_DATA_BYTES_MAX, pb};
 use tokio::sync::mpsc;

@@ -4,7 +4,7 @@
 //! or a move.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Once, Weak};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -12,9 +12,8 @@ use skep_api::{
     Assignment, Id, Service, StoreHome, StoreLocation, StoreRecord, StoreSpec, StoreTable, Task,
     excerpt,
 };
-use skep_runtime::{
-    KeyPage, KeyValueStore, Output, OutputStream, PlanExtension, SqlConnection, SqlRows, SqlValue,
-    StoreError, StoreResult, Stores,
+use skep_storage::{
+    KeyPage, KeyValueStore, SqlConnection, SqlRows, SqlValue, StoreError, StoreResult, Stores,
 };
 use skep_wire::pb::sql_value::Value;
 use skep_wire::{from_status, pb};
@@ -49,7 +48,7 @@ struct Client {
     memory_bytes: u64,
     /// The declared labels. The runtime itself serves the key-value data of those in Redis.
     declared: BTreeSet<String>,
-    log: Weak<dyn Output>,
+    log: Box<dyn Fn(&str) + Send + Sync>,
     /// The task's log explains the first store that it opens without a declaration.
     undeclared: Once,
     creating: tokio::sync::Mutex<()>,
@@ -87,28 +86,27 @@ struct SqlState {
 }
 
 impl NodeStores {
-    /// Adds the stores of `task` to its plan.
+    /// The stores of `task`, whose service has the `declared` labels. `log` adds a line to its log.
     pub fn grant(
         self: &Arc<Self>,
         task: &Assignment,
-        log: &Arc<dyn Output>,
-        mut extension: PlanExtension,
-    ) -> PlanExtension {
+        declared: BTreeSet<String>,
+        log: impl Fn(&str) + Send + Sync + 'static,
+    ) -> Arc<dyn Stores> {
         let limit = Some(task.grant.limits.memory.0).filter(|limit| *limit > 0);
         let client = Client {
             node: self.clone(),
             task: task.task,
             service: task.service,
             memory_bytes: limit.unwrap_or(MEMORY_BYTES_MAX),
-            declared: extension.grant.stores.keys().cloned().collect(),
-            log: Arc::downgrade(log),
+            declared,
+            log: Box::new(log),
             undeclared: Once::new(),
             creating: tokio::sync::Mutex::default(),
             calls: Semaphore::new(CALLS_MAX),
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
         };
-        extension.stores = Some(Arc::new(TaskStores(Arc::new(client))));
-        extension
+        Arc::new(TaskStores(Arc::new(client)))
     }
 }
 
@@ -129,9 +127,7 @@ impl TaskStores {
             "skep: cannot open the store `{}`: declare it under `x-skep.stores`, or use `default`",
             excerpt(label).escape_debug()
         );
-        if let Some(log) = self.0.log.upgrade() {
-            log.line(OutputStream::Stderr, line.as_bytes());
-        }
+        (self.0.log)(&line);
     }
 }
 

@@ -59,7 +59,7 @@ pub(super) struct Checksums {
 
 /// XXH3, but never [`UNKNOWN`].
 pub(super) fn checksum(page: &[u8]) -> u64 {
-    skep_runtime::PageSums::checksum(page)
+    skep_sqlite_limits::PageSums::checksum(page)
 }
 
 /// Reads zeros beyond the end of the file, as SQLite does.

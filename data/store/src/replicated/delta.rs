@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 use skep_api::Bytes;
 use skep_replication::{SnapshotSpace, Stream};
-use skep_runtime::DiskReserve;
+use skep_storage::DiskReserve;
 use skep_wal::{End, Segment, StoreFile};
 
 use super::checksums::{BATCH_BYTES, Checksums, Shape, UNKNOWN, checksum};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use skep_api::{Bytes, StoreRecord};
 use skep_replication::Term;
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 use skep_wal::{Segment, Snapshot, StoreFile};
 use skep_wire::pb;
 use tokio::sync::Notify;

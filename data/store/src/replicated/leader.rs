@@ -15,7 +15,7 @@ use std::time::Duration;
 use skep_api::{StoreGroup, StoreGroupTable, StoreRecord, StoreTable};
 use skep_data_core::fence::{self, Job};
 use skep_replication::Term;
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 use skep_wire::{from_status, pb};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};

@@ -8,7 +8,7 @@ use skep_api::{StoreIdentity, StoreTable, abort_on_panic};
 use skep_data_core::fence::{self, Job};
 use skep_data_core::member::Owner;
 use skep_replication::{Group, GroupError, Leadership, Proposal, Term};
-use skep_runtime::{StoreError, StoreResult};
+use skep_storage::{StoreError, StoreResult};
 use skep_wal::StoreFile;
 use skep_wire::pb;
 use tokio::sync::{Notify, watch};

@@ -57,7 +57,7 @@ use skep_api::{
 };
 use skep_data_core::member::Disk;
 use skep_replication::Term;
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 use skep_wire::pb::store_group_reports_client::StoreGroupReportsClient;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{Id, Node, StoreGroup, StoreGroupTable};
-use skep_runtime::{StoreError, StoreResult};
+use skep_storage::{StoreError, StoreResult};
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::{Mutex, RwLock};
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 
 use super::database::sqlite;
 

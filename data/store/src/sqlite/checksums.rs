@@ -4,7 +4,7 @@
 use std::io;
 use std::path::Path;
 
-use skep_runtime::PageSums;
+use skep_sqlite_limits::PageSums;
 use skep_wal::StoreFile;
 
 /// The part of a new database whose checksums are computed at once, while a move holds its calls.

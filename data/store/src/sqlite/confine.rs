@@ -10,7 +10,7 @@ use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::limits::Limit;
 use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, Error, params_from_iter};
-use skep_runtime::SqlMemory;
+use skep_sqlite_limits::SqlMemory;
 
 use super::TABLE;
 use super::pragmas::{

@@ -11,7 +11,8 @@ use rusqlite::config::DbConfig;
 use rusqlite::hooks::Wal;
 use rusqlite::{Connection, ErrorCode, OpenFlags};
 use skep_api::Bytes;
-use skep_runtime::{DiskReserve, SqlDisk, SqlMemory, StoreError, StoreResult};
+use skep_sqlite_limits::{SqlDisk, SqlMemory};
+use skep_storage::{DiskReserve, StoreError, StoreResult};
 use skep_wal::StoreFile;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
@@ -97,7 +98,7 @@ pub(crate) fn connect(path: &Path) -> StoreResult<Connection> {
             rusqlite::Error::SqliteFailure(code, _) => failed(code),
             error => sqlite(error),
         })?;
-    skep_runtime::add_sql_math(&connection).map_err(sqlite)?;
+    skep_sqlite_limits::add_sql_math(&connection).map_err(sqlite)?;
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true).map_err(sqlite)?;
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true).map_err(sqlite)?;
     let settings = format!(

@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rusqlite::Connection;
-use skep_runtime::{FileShare, FileSlot, StoreResult};
+use skep_runtime_base::{FileShare, FileSlot};
+use skep_storage::StoreResult;
 
 use super::database::connect;
 use crate::call::failed;

@@ -26,7 +26,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use skep_runtime::{DiskReserve, StoreResult};
+use skep_storage::{DiskReserve, StoreResult};
 use skep_wal::{StoreFile, StoreFiles};
 use tokio_util::task::TaskTracker;
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, Result, Row};
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 
 use super::confine::Confinement;
 use super::database::sqlite;

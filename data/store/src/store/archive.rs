@@ -10,7 +10,8 @@ use std::sync::atomic::AtomicBool;
 use rusqlite::Connection;
 use rusqlite::backup::{Backup, StepResult};
 use skep_api::{Bytes, Error, ErrorKind, StoreSpec};
-use skep_runtime::{SqlMemory, StoreResult};
+use skep_sqlite_limits::SqlMemory;
+use skep_storage::StoreResult;
 use skep_wire::pb;
 
 use super::key_value::{SCHEMA, put};
@@ -107,7 +108,7 @@ fn open_checked(
     Ok((archive, confinement))
 }
 
-fn damaged(error: skep_runtime::StoreError) -> Error {
+fn damaged(error: skep_storage::StoreError) -> Error {
     let reason = error.to_string().replace(char::is_control, " ");
     let message = format!("the store's data does not make a file that can be imported: {reason}");
     Error::new(ErrorKind::FailedPrecondition, message)

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::sync::Weak;
 
 use parking_lot::Mutex;
-use skep_runtime::StoreError;
+use skep_storage::StoreError;
 use skep_wal::StoreFile;
 use tokio::sync::watch;
 use tokio::time::Instant;

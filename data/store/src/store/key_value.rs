@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rusqlite::{Connection, OptionalExtension};
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::read_cache::ReadCache;

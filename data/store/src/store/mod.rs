@@ -22,7 +22,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use skep_runtime::{DiskReserve, StoreError, StoreResult, TenantRuntime};
+use skep_storage::{DiskReserve, StoreError, StoreResult};
 use skep_wal::StoreFile;
 use tokio::sync::{Notify, OnceCell};
 use tokio_util::task::TaskTracker;
@@ -31,6 +31,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use self::captured::Captured;
 use self::key_value::KeyValue;
 use self::sql::Sql;
+use crate::host::TenantRuntime;
 use crate::sqlite::connections::Connections;
 use crate::sqlite::database::{Database, blocking};
 use crate::sqlite::descriptors::Descriptors;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 use skep_wal::StoreFile;
 use tokio::sync::OwnedMutexGuard;
 

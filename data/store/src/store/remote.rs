@@ -10,7 +10,7 @@ use std::time::Duration;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use skep_api::Detail;
-use skep_runtime::{StoreError, StoreResult};
+use skep_storage::{StoreError, StoreResult};
 use skep_wire::pb;
 use skep_wire::pb::store_response::Error as WireError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Mode, OFlags};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use skep_runtime::{Pipe, StoreResult, TenantRuntime};
+use skep_runtime_base::Pipe;
+use skep_storage::StoreResult;
 use skep_wal::StoreFile;
 use skep_wire::pb;
 
@@ -17,6 +18,7 @@ use super::Entry;
 use super::remote::{Options, exchange, from_wire, read, write};
 use super::sql::Session;
 use crate::call::{Request, Response, failed};
+use crate::host::TenantRuntime;
 use crate::sqlite::checkpoints::{Copied, Setting};
 use crate::sqlite::connections::CLOSED;
 use crate::sqlite::{Durability, StoreContext};
@@ -181,6 +183,6 @@ pub(crate) async fn receive<T: DeserializeOwned>(pipe: &mut Pipe) -> io::Result<
     Ok(serde_json::from_slice(&json)?)
 }
 
-fn ended(_: io::Error) -> skep_runtime::StoreError {
+fn ended(_: io::Error) -> skep_storage::StoreError {
     failed("the store's process exited; the call may have taken effect")
 }

@@ -8,7 +8,7 @@ use skep_api::{
     Tombstone,
 };
 use skep_data_core::IdentityFile;
-use skep_runtime::{DiskReserve, FileTree, Space};
+use skep_storage::{DiskReserve, Space};
 
 use super::*;
 use crate::home::catalog::Catalog;
@@ -36,12 +36,12 @@ impl Volumes for NoVolumes {
         Vec::new()
     }
 
-    fn files(&self, name: &str) -> Result<FileTree> {
+    fn data_space(&self, name: &str) -> Result<Arc<Space>> {
         panic!("there is no volume {name}")
     }
 
     fn restore(&self, name: &str, _: &StorageGrant, _: &mut dyn std::io::Read) -> Result<()> {
-        self.files(name).map(drop)
+        self.data_space(name).map(drop)
     }
 }
 

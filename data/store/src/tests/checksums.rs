@@ -5,7 +5,7 @@ use std::path::Path;
 
 use skep_api::Time;
 use skep_backup::lineage::{Origin, Point};
-use skep_runtime::PageSums;
+use skep_sqlite_limits::PageSums;
 
 use super::*;
 use crate::backup::lineage::StoreReceipt;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use skep_runtime::SqlDisk;
+use skep_sqlite_limits::SqlDisk;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use skep_api::{Bytes, HostedStore, Id, Node, StoreRecord, StoreTable};
-use skep_runtime::{DiskReserve, StoreError, StoreResult};
+use skep_storage::{DiskReserve, StoreError, StoreResult};
 use skep_wire::pb;
 use tempfile::TempDir;
 use tokio::io::DuplexStream;

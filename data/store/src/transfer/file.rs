@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{Bytes, Id, StoreRecord};
-use skep_runtime::{StoreResult, TenantRuntime};
+use skep_storage::StoreResult;
 use skep_wire::pb;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Semaphore;
@@ -14,6 +14,7 @@ use tonic::Streaming;
 use crate::call::failed;
 use crate::home::Home;
 use crate::home::scratch::Scratch;
+use crate::host::TenantRuntime;
 use crate::sqlite::SQL_FILE;
 use crate::sqlite::confine::CancelOnDrop;
 use crate::sqlite::database::{blocking, check_space, free_bytes};

@@ -6,7 +6,7 @@ pub(crate) mod streams;
 use std::time::Duration;
 
 use skep_api::{Bytes, Id, StoreRecord};
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 use skep_wal::{Segment, StoreFile, Writer};
 use tokio::time::timeout;
 

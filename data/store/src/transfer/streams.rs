@@ -3,7 +3,7 @@
 use std::fs::File;
 
 use prost::Message;
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 use skep_wire::pb;
 use skep_wire::pb::store_job_reply::Reply;
 use tokio::io::AsyncReadExt;

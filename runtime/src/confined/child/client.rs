@@ -9,11 +9,11 @@ use std::{fmt, io};
 
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
+use skep_storage::{Capacity, ModeChange, SpaceLease};
 
 use super::{CHILD, Child};
 use crate::confined::protocol::{Call, RunId, ToDaemon};
 use crate::host::backends::{BackendCall, Daemon};
-use crate::host::files::{Capacity, ModeChange, SpaceLease};
 use crate::os::channel::{Blob, FRAME_BYTES_MAX, Frame, ITEMS_MAX, Stream};
 
 /// Disk space that is requested ahead of need, so that most writes need no call.

@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags};
 use rustix::process::Signal;
 use skep_api::{Bytes, Digest};
+use skep_runtime_base::{Charge, Pipe};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -30,11 +31,11 @@ use super::protocol::{Command, Directory, RunId, Setup, ToChild, VERB};
 use super::relay;
 use crate::host::engine::capacity::{MEMORY_SLOTS, use_small_pool};
 use crate::host::outbound::tls::use_roots_from;
-use crate::limits::memory::{Charge, set_tenant_quota};
+use crate::limits::memory::set_tenant_quota;
 use crate::os::channel::{Channel, Side, Stream};
 use crate::os::kernel::{self, Confinement, DirectoryAccess};
 use crate::trigger::component::Prepared;
-use crate::{Pipe, Runtime, RuntimeConfig};
+use crate::{Runtime, RuntimeConfig};
 
 static CHILD: OnceLock<Child> = OnceLock::new();
 /// Whether this program can be started as a confined process. One without tenants need not.

@@ -9,6 +9,7 @@ use cap_std::fs::Dir;
 use futures_util::StreamExt;
 use http::StatusCode;
 use skep_api::{Bytes, Error, Grant, GrantExtension, SecretBytes, WorkloadKind};
+use skep_storage::Space;
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
@@ -27,7 +28,7 @@ use crate::os::channel::{Blob, Stream};
 use crate::trigger::http::plain;
 use crate::{
     AppPart, FileData, ImageFiles, LINE_MAX, Outcome, Output, OutputStream, Plan, PlanDir,
-    PlanDirSource, PlanExtension, PlanFile, Runtime, Sandbox, Space, Visit, WritableLayer,
+    PlanDirSource, PlanExtension, PlanFile, Runtime, Sandbox, Visit, WritableLayer,
     give_back_memory, lock_secret,
 };
 

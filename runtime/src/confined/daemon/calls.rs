@@ -12,6 +12,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::Serialize;
+use skep_runtime_base::Pipe;
+use skep_storage::Space;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -23,7 +25,7 @@ use crate::host::backends::Servers;
 use crate::host::outbound::tls::ROOTS_AGE_MAX;
 use crate::os::channel::{Blob, Stream, encode};
 use crate::os::kernel::DirectoryAccess;
-use crate::{Connection, DATAGRAM_MAX, Inbox, Listener, Network, NetworkError, Pipe, Space};
+use crate::{Connection, DATAGRAM_MAX, Inbox, Listener, Network, NetworkError};
 
 /// The memory of one decoded list item, besides its content.
 const ITEM_COST: usize = 96;

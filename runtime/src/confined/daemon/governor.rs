@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use skep_api::Bytes;
+use skep_runtime_base::Charge;
 use tokio::sync::oneshot;
 use tokio_util::sync::DropGuard;
 
@@ -23,7 +24,6 @@ use super::quota::{CpuAccount, fair_share};
 use super::stderr::Stderr;
 use super::tenant::Tenant;
 use crate::confined::protocol::{ToChild, VERB};
-use crate::limits::memory::Charge;
 use crate::limits::outcome::spaced;
 use crate::{Outcome, Runtime};
 

@@ -8,6 +8,7 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use skep_api::{App, Digest, Error, ErrorKind, Grant, WorkloadKind};
+use skep_storage::Space;
 use tokio::sync::Semaphore;
 
 use super::calls::Host;
@@ -25,7 +26,7 @@ use crate::os::kernel::{Confinement, DirectoryAccess};
 use crate::sandbox::runtime::CodeSource;
 use crate::{
     CompileElsewhere, FileData, Output, Plan, PlanDir, PlanDirSource, PlanExtension, PrepareError,
-    ShellCode, Space, Tracer, WritableLayer,
+    ShellCode, Tracer, WritableLayer,
 };
 
 /// Sockets beyond a task's limit that the daemon tolerates, because it learns of closes later.

@@ -21,6 +21,8 @@ use std::sync::{Arc, mpsc};
 
 use parking_lot::Mutex;
 use skep_api::{CollectMap, Error, ErrorKind, TenantGrant};
+use skep_runtime_base::Pipe;
+use skep_storage::StoreProcesses;
 use tokio::sync::oneshot;
 
 use self::governor::Order;
@@ -33,7 +35,7 @@ use super::protocol::ToChild;
 use super::relay;
 use crate::code::cache::CodeCache;
 use crate::os::kernel::{Confinement, DirectoryAccess};
-use crate::{Outcome, Pipe, Runtime};
+use crate::{Outcome, Runtime};
 
 /// The tenants whose counters are kept while nothing of theirs runs.
 const IDLE_TENANTS_MAX: usize = 4096;
@@ -124,24 +126,21 @@ impl Node {
     }
 }
 
-impl TenantRuntime {
-    /// Connects to the service in the tenant's process for `directory`, which may read and write
-    /// only the regular files there.
-    pub fn connect(&self, directory: &Path) -> Result<Pipe, Error> {
+#[skep_async_impl::async_impl]
+impl StoreProcesses for TenantRuntime {
+    fn connect(&self, directory: &Path) -> Result<Pipe, Error> {
         let directory = process::open_directory(directory, DirectoryAccess::WriteFiles);
         let process = self.process(&[directory.map_err(cannot_start)?])?;
         Ok(relay::pipe(process.channel.open(&ToChild::Service), process))
     }
 
-    /// Like [`Self::connect`], but starts no process.
-    pub fn connect_if_running(&self, directory: &Path) -> Option<Pipe> {
+    fn connect_if_running(&self, directory: &Path) -> Option<Pipe> {
         let directory = process::open_directory(directory, DirectoryAccess::WriteFiles).ok()?;
         let process = self.running_service(directory)?;
         Some(relay::pipe(process.channel.open(&ToChild::Service), process))
     }
 
-    /// Ends the process for `directory`, and waits until none can touch the files there.
-    pub async fn stop(&self, directory: &Path) {
+    async fn stop(&self, directory: &Path) {
         let Ok(directory) = process::open_directory(directory, DirectoryAccess::WriteFiles) else {
             return;
         };
@@ -156,7 +155,9 @@ impl TenantRuntime {
             }
         }
     }
+}
 
+impl TenantRuntime {
     /// Refuses if this node lacks a mechanism that the tenant's policy requires.
     pub fn check_requirements(&self) -> Result<(), Error> {
         check_requirements(&self.tenant.grant(), Confinement::available())

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use http::{Request, Response, StatusCode};
 use http_body::Body;
+use skep_runtime_base::Pipe;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio_util::task::AbortOnDropHandle;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -14,7 +15,7 @@ use super::sandbox::Task;
 use crate::confined::http::{RequestHead, ResponseHead, send_body};
 use crate::confined::protocol::Command;
 use crate::trigger::http::plain;
-use crate::{HttpBody, Pipe, REQUESTS_MAX, REQUESTS_QUEUED_MAX};
+use crate::{HttpBody, REQUESTS_MAX, REQUESTS_QUEUED_MAX};
 
 /// Like a [`Visit`](crate::Visit), for a [`ConfinedSandbox`](crate::ConfinedSandbox).
 pub struct ConfinedRequestPermit {

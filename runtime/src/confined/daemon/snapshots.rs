@@ -18,6 +18,7 @@ use std::{fs, io};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use skep_api::{Bytes, Digest, Grant, WorkloadKind};
+use skep_storage::{DiskReserve, Space};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -31,8 +32,8 @@ use crate::confined::child::IS_OFFERED;
 use crate::host::snapshot::{SavedMemory, Snapshot};
 use crate::os::kernel::Confinement;
 use crate::{
-    Connection, Console, DiskReserve, Inbox, Listener, Network, NetworkError, Outcome, Output,
-    OutputStream, Plan, PlanDir, PlanDirSource, PlanExtension, Space,
+    Connection, Console, Inbox, Listener, Network, NetworkError, Outcome, Output, OutputStream,
+    Plan, PlanDir, PlanDirSource, PlanExtension,
 };
 
 /// How long a task must have loaded nothing, so that its start is over.

@@ -74,9 +74,6 @@ pub struct BlobInfo {
 pub struct BlobKey(String);
 
 impl BlobKey {
-    /// The directory of unfinished objects. No container can have its name.
-    pub const UPLOADS: &'static str = ".skep-uploads";
-
     pub(crate) fn new(container: &str) -> BlobResult<Self> {
         if is_part(container) && !container.contains('/') && !container.starts_with('.') {
             return Ok(Self(container.to_owned()));

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use skep_runtime_base::Charge;
 use wasmtime_wasi::p2::{InputStream, Pollable, StreamError, StreamResult};
 
 use super::backend::{BlobResult, BlobStream};
 use super::{Container, PIECE_BYTES, charge, over_limit};
 use crate::host::task::Task;
-use crate::limits::memory::Charge;
 
 /// An `incoming-value`, and then its stream.
 pub(super) struct Download {

@@ -17,6 +17,7 @@ mod upload;
 
 use std::sync::Arc;
 
+use skep_runtime_base::Charge;
 use wasmtime::Result;
 use wasmtime::component::{ComponentType, Lift, Lower, Resource};
 use wasmtime_wasi::p2::DynInputStream;
@@ -29,7 +30,6 @@ use super::files::blobs::Volume;
 use super::state::{HasState, State};
 use super::task::Task;
 use super::{Definitions, Interface};
-use crate::limits::memory::Charge;
 
 pub(super) const INTERFACES: &[Interface] = &[
     ("wasi:blobstore/blobstore@0.2.0-draft", blobstore),

@@ -10,13 +10,13 @@ use std::task::{Context, Poll, Waker, ready};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use skep_runtime_base::Charge;
 use wasmtime_wasi::p2::{DynOutputStream, OutputStream, Pollable, StreamError, StreamResult};
 
 use super::backend::{BlobKey, BlobResult, BlobWriter};
 use super::{PIECE_BYTES, blobs_of, buffered_bytes, charge};
 use crate::host::stdio::LineWriter;
 use crate::host::task::Task;
-use crate::limits::memory::Charge;
 
 pub(super) struct Upload {
     value: Arc<Mutex<Value>>,

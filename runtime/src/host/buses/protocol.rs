@@ -4,10 +4,10 @@ use std::io;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use skep_runtime_base::Pipe;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use wasmtime::component::{ComponentType, Lift, Lower};
 
-use crate::Pipe;
 pub use crate::os::i2c::i2c_functions;
 
 /// Linux's limit for the messages of an I2C transfer.

@@ -20,6 +20,7 @@ use futures_util::future::BoxFuture;
 use skep_api::variables::{SKEP_ENTRY_SCRIPT, SKEP_WORKING_DIRECTORY};
 use skep_api::{Error, ErrorKind, WorkloadKind, excerpt};
 use skep_executor::{JobHandle, PANICKED};
+use skep_runtime_base::MemoryBudget;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -35,7 +36,6 @@ use super::stdio::Streams;
 use super::task::Task;
 use crate::Outcome;
 use crate::limits::instance::INTERPRETER_STACK_MAX;
-use crate::limits::memory::MemoryBudget;
 
 /// The children of a task without `--limit-pids`. Each can hold a stack beyond the task's memory limit.
 const CHILDREN_MAX: u64 = 64;
@@ -217,7 +217,7 @@ async fn follow(
             job.await
         }
     };
-    match (memory.eviction(), outcome.or_else(|| signals.outcome())) {
+    match (memory.eviction().map(Outcome::from), outcome.or_else(|| signals.outcome())) {
         (_, Some(Outcome::Exited(0))) => Outcome::Exited(0),
         (Some(_), _) => Outcome::OutOfMemory { limit: memory.limit() },
         (None, Some(outcome)) => outcome,

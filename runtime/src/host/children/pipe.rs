@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use skep_runtime_base::{Charge, MemoryBudget, Refusal};
 use tokio::sync::watch;
 
-use crate::limits::memory::{Charge, MemoryBudget, Refusal};
 use crate::{Console, OutputStream};
 
 /// The unread bytes at which a writer waits, as on Linux.

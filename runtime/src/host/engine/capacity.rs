@@ -5,13 +5,13 @@ use std::sync::{Arc, LazyLock};
 
 use rustix::process::Resource;
 use skep_api::Bytes;
+use skep_runtime_base::SlotPool;
 
 use super::{POOL_INSTANCES_MAX, POOL_MEMORIES_MAX};
 use crate::code::target::OWN;
 use crate::limits::instance::STACK_SIZE;
 use crate::limits::memory::INSTANCE_COST;
 use crate::limits::process::{IS_32_BIT, address_space, address_third, has_address_limit, rlimit};
-use crate::limits::slots::SlotPool;
 
 /// Mappings of an instance: its stack with a guard, and its memory, which is part image and part
 /// zeroes, with a guard on either side.

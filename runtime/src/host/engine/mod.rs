@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use skep_api::{Bytes, Durations};
 use skep_executor::{Executor, Ticker};
+use skep_runtime_base::{MemoryBudget, NodeMemory, SlotPool};
 use tokio::sync::Semaphore;
 use wasmtime::component::Linker;
 use wasmtime::{Config, Enabled, Engine, InstanceAllocationStrategy, PoolingAllocationConfig};
@@ -19,8 +20,6 @@ use crate::code::settings::config;
 use crate::code::target::{OWN, Target};
 use crate::host::state::{StoreData, linker};
 use crate::limits::instance::{INTERPRETER_STACK_MAX, STACK_SIZE};
-use crate::limits::memory::{MemoryBudget, NodeMemory};
-use crate::limits::slots::SlotPool;
 
 /// How many instances can serve requests at once on this node.
 const REQUESTS_MAX: u32 = 1000;

@@ -3,8 +3,8 @@
 //! Both work with a task's own rights: paths resolve beneath a mount, writes count against its size
 //! limit, and configs and secrets can be neither read nor replaced. Every call blocks.
 
-mod backup;
-mod digest;
+#[cfg(test)]
+mod backup_tests;
 mod export;
 mod import;
 mod journals;
@@ -20,26 +20,22 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use skep_api::{Bytes, Error, ErrorKind};
+use skep_api::{Bytes, Digest, Error, ErrorKind};
+use skep_storage::archive::{Kind, failed};
+use skep_storage::{DiskReserve, Space};
 use tokio::runtime::Handle;
 
 use self::import::Method;
 pub(super) use self::journals::Journals;
-use self::location::{Kind, Location};
+use self::location::Location;
 use self::remote::Remote;
 pub(crate) use self::remote::{Exchange, Transfer};
 pub(super) use self::staged::Staged;
 pub use self::stat::PathStat;
 use super::copy::{self, blocking};
-use super::space::Space;
 use super::tree::{Found, MountSource, Tree, components};
 use super::{Access, TaskFile};
-use crate::{DiskReserve, PlanDir, PlanDirSource};
-
-/// Memory for the paths that one transfer tracks: about half a million typical entries.
-const PATH_MEMORY_MAX: usize = 64 << 20;
-/// Bookkeeping per tracked path, in addition to its text.
-const PATH_OVERHEAD: usize = 64;
+use crate::{PlanDir, PlanDirSource};
 
 /// The files of a task or a volume, accessed from outside the sandbox.
 pub struct FileTree(pub(crate) Arc<Tree>, pub(crate) Option<Remote>);
@@ -161,21 +157,19 @@ impl FileTree {
         warn: &mut dyn FnMut(String),
     ) -> Result<(), Error> {
         match self.space() {
-            Ok(_) => self.back_up_live(Some(SystemTime::UNIX_EPOCH), archive, warn).map(drop),
+            Ok(space) => space.back_up_live(Some(SystemTime::UNIX_EPOCH), archive, warn).map(drop),
             Err(_) => export::run(&self.0, "", None, archive, warn),
         }
     }
 
-    /// Like [`Self::back_up`]. Only files that changed after `copies_since` are read from a copy.
-    /// Returns whether another one changed while it was read.
-    pub fn back_up_live(
-        &self,
-        copies_since: Option<SystemTime>,
-        archive: &mut dyn Write,
-        warn: &mut dyn FnMut(String),
-    ) -> Result<bool, Error> {
-        let space = self.space().map_err(|error| failed("back up", "/", &error))?;
-        backup::run(&space, export::Writer::of_volume(archive, warn), copies_since)
+    /// See [`Space::archive_completely`].
+    pub fn archive_completely(&self, archive: &mut dyn Write) -> Result<(), Error> {
+        self.space().map_err(|error| failed("copy", "/", &error))?.archive_completely(archive)
+    }
+
+    /// See [`Space::content_digest`].
+    pub fn content_digest(&self) -> Result<Digest, Error> {
+        self.space().map_err(|error| failed("copy", "/", &error))?.content_digest()
     }
 
     /// Extracts a tar archive into the directory `path`, which is created if necessary. An archive
@@ -193,15 +187,6 @@ impl FileTree {
         import::run(&self.0, "", archive, Method::InPlace, tokio)?;
         let synced = self.root().and_then(|root| Ok(rustix::fs::syncfs(root.open(".")?)?));
         synced.map_err(|error| failed("write", "/", &error))
-    }
-
-    /// Whether both are the same directory of the host.
-    pub fn is_same_directory(&self, other: &Self) -> bool {
-        let identity = |tree: &Self| {
-            let stat = rustix::fs::fstat(tree.root().ok()?).ok()?;
-            Some((stat.st_dev, stat.st_ino))
-        };
-        identity(self).is_some_and(|own| Some(own) == identity(other))
     }
 
     fn export_entry(
@@ -233,7 +218,8 @@ impl FileTree {
         self.space()?.directory()
     }
 
-    fn space(&self) -> io::Result<Arc<Space>> {
+    /// The volume's directory. Fails for any other tree.
+    pub fn space(&self) -> io::Result<Arc<Space>> {
         if let Found::MountPath(place) | Found::Directory(_, Some(place)) = self.0.find(&split(""))
             && let Location::Host { space, .. } = Location::new(&self.0, place)?
         {
@@ -251,33 +237,4 @@ fn normalize(path: &str) -> Result<String, Error> {
 /// The names in a normalized path.
 fn split(path: &str) -> Vec<String> {
     path.split('/').skip(1).map(str::to_owned).collect()
-}
-
-/// Counts tracked paths against [`PATH_MEMORY_MAX`].
-#[derive(Default)]
-struct PathBudget(usize);
-
-impl PathBudget {
-    fn charge(&mut self, path: &str) -> io::Result<()> {
-        self.0 += path.len() + PATH_OVERHEAD;
-        match self.0 > PATH_MEMORY_MAX {
-            true => Err(io::Error::other("too many entries for one transfer; copy them in parts")),
-            false => Ok(()),
-        }
-    }
-
-    fn refund(&mut self, path: &str) {
-        self.0 = self.0.saturating_sub(path.len() + PATH_OVERHEAD);
-    }
-}
-
-fn failed(action: &str, path: &str, error: &io::Error) -> Error {
-    match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-            let message = format!("{path:?} does not fit: the mount or the disk is full");
-            Error::new(ErrorKind::FailedPrecondition, message)
-                .hint("`skep system df` shows disk usage")
-        }
-        _ => Error::invalid(format!("cannot {action} {path:?}: {error}")),
-    }
 }

@@ -1,6 +1,6 @@
 //! Blobs in a volume: a container is a directory, and an object a file beneath it.
 //!
-//! An upload is a file in [`BlobKey::UPLOADS`] that is synced and then renamed. It has a name so that
+//! An upload is a file in [`BLOB_UPLOADS`] that is synced and then renamed. It has a name so that
 //! the volume's measurement counts it. Its writer locks it, so one without a lock was left by a crash.
 //! `skep_durable` cannot serve here: each path must resolve beneath the volume's descriptor.
 
@@ -18,9 +18,9 @@ use futures_util::stream::try_unfold;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use skep_api::BLOBS_DIRECTORY;
+use skep_storage::{BLOB_UPLOADS, Space};
 
 use super::open_files::{FileQuota, Opened};
-use super::space::Space;
 use super::tree::{Found, MountSource, Tree};
 use crate::host::blobs::PIECE_BYTES;
 use crate::host::blobs::backend::{
@@ -56,7 +56,7 @@ type Walk = Vec<(ReadDir, String, Arc<Opened>)>;
 pub fn delete_abandoned_blobs(mounts: &[PlanDir]) {
     let mount = mounts.iter().find(|it| it.path == BLOBS_DIRECTORY && !it.read_only);
     let Some(PlanDirSource::HostDir(root, space)) = mount.map(|it| &it.source) else { return };
-    for entry in root.read_dir(BlobKey::UPLOADS).into_iter().flatten().flatten() {
+    for entry in root.read_dir(BLOB_UPLOADS).into_iter().flatten().flatten() {
         if let Ok(file) = entry.open_with(&for_reading())
             && flock(&file, FlockOperation::NonBlockingLockShared).is_ok()
             && entry.remove_file().is_ok()
@@ -113,11 +113,10 @@ impl Volume {
     }
 
     fn begin(&self, root: &Dir) -> io::Result<Partial> {
-        root.create_dir_all(BlobKey::UPLOADS)?;
+        root.create_dir_all(BLOB_UPLOADS)?;
         for _ in 0..ATTEMPTS_MAX {
             let number = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
-            let (path, opened) =
-                (format!("{}/{number:016x}", BlobKey::UPLOADS), self.count_file()?);
+            let (path, opened) = (format!("{BLOB_UPLOADS}/{number:016x}"), self.count_file()?);
             let file = root.open_with(&path, OpenOptions::new().write(true).create_new(true))?;
             let partial = Partial { file: file.into_std(), path, opened };
             let lock = flock(&partial.file, FlockOperation::NonBlockingLockExclusive);

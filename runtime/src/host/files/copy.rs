@@ -11,13 +11,12 @@ use bytes::Bytes;
 use cap_std::fs::OpenOptions;
 use rustix::fs::OFlags;
 use skep_api::Error;
+use skep_storage::{SQLITE_MAGIC, Space};
 use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, OpenFlags, PathFlags};
 
 use super::archive::{Exchange, Journals, Staged};
-use super::database_locks::MAGIC;
 use super::memory::Open;
 use super::mounted_file::{MountedFile, REPLACEMENT_BYTES_MAX};
-use super::space::Space;
 use super::tree::{Found, MountPath, MountSource, Tree, components};
 
 /// The size of one read.
@@ -195,7 +194,7 @@ impl TaskFile {
 
     /// Writes the next bytes.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), Error> {
-        let rest = MAGIC.get(self.at as usize..).unwrap_or_default();
+        let rest = SQLITE_MAGIC.get(self.at as usize..).unwrap_or_default();
         let is_undecided = bytes.len() < rest.len() && rest.starts_with(&bytes);
         if let Some(stale) = self.journals.take_if(|_| !is_undecided)
             && bytes.starts_with(rest)
@@ -326,8 +325,10 @@ pub(super) fn failed(path: &str, error: &io::Error) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use skep_storage::DiskReserve;
+
     use super::*;
-    use crate::{DiskReserve, FileData, PlanDir, PlanDirSource, PlanFile};
+    use crate::{FileData, PlanDir, PlanDirSource, PlanFile};
 
     fn tree(directory: &std::path::Path) -> Tree {
         let host = cap_std::fs::Dir::open_ambient_dir(directory, cap_std::ambient_authority());

@@ -22,6 +22,7 @@ use std::sync::Arc;
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
+use skep_storage::SQLITE_MAGIC;
 use wasmtime::component::Resource;
 use wasmtime_wasi::filesystem::Descriptor as HostEntry;
 use wasmtime_wasi::p2::bindings::filesystem::types::{
@@ -36,8 +37,6 @@ use super::overlay::OverlayTarget;
 use super::range_locks::{Level, Levels};
 use super::resolve::{Change, HostTarget, Target};
 
-/// How a database begins, unless it is still empty.
-pub(super) const MAGIC: &[u8] = b"SQLite format 3\0";
 const READ_LOCK: &str = ".skep-read";
 const FOLLOW: PathFlags = PathFlags::SYMLINK_FOLLOW;
 
@@ -343,10 +342,11 @@ impl FilesView<'_> {
     /// `false` if the file is not a database, or its file system has no locks.
     async fn try_lock(&mut self, handle: u32) -> FsResult<bool> {
         let fd = move || Fd::new_borrow(handle);
-        let (start, _) = self.thread().run(self.wasi.read(fd(), MAGIC.len() as u64, 0)).await?;
+        let (start, _) =
+            self.thread().run(self.wasi.read(fd(), SQLITE_MAGIC.len() as u64, 0)).await?;
         let HostEntry::File(file) = self.wasi.table.get(&fd())? else { return Ok(false) };
         // The first transaction may write later pages before the header.
-        if start != MAGIC && start.iter().any(|byte| *byte != 0) {
+        if start != SQLITE_MAGIC && start.iter().any(|byte| *byte != 0) {
             return Ok(false);
         }
         match flock(&*file.file, FlockOperation::NonBlockingLockExclusive) {

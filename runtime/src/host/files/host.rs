@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use rustix::fs::AtFlags;
+use skep_storage::{PATH_MAX, SEEK_COST};
 use wasmtime::component::Resource;
 use wasmtime_wasi::p2::bindings::filesystem::preopens;
 use wasmtime_wasi::p2::bindings::filesystem::types::{
@@ -22,8 +23,7 @@ use super::devices::Device;
 use super::listing::Listing;
 use super::memory_streams::MemoryReadStream;
 use super::read_stream::{READ_MAX, ReadStream, range};
-use super::resolve::{Change, HostTarget, PATH_MAX, Target, lookup_flags};
-use super::space::SEEK_COST;
+use super::resolve::{Change, HostTarget, Target, lookup_flags};
 
 /// The error for any change to a virtual file or directory.
 const READ_ONLY: ErrorCode = ErrorCode::ReadOnly;

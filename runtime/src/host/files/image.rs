@@ -5,9 +5,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::space::Space;
+use skep_storage::{DiskReserve, Space};
+
 use super::tree::Mount;
-use crate::DiskReserve;
 use crate::{PlanDir, PlanDirSource};
 
 /// A directory with an image's files. A task sees them at `/`, beneath its mounts.

@@ -16,9 +16,9 @@ use std::time::SystemTime;
 
 use parking_lot::{Mutex, MutexGuard};
 use skep_api::{Bytes, map_of};
+use skep_runtime_base::{Charge, MemoryBudget};
+use skep_storage::{Capacity, permitted_mode};
 use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorType, ErrorCode, OpenFlags};
-
-use crate::limits::memory::{Charge, MemoryBudget};
 
 /// What a file or directory is charged besides its blocks: about the host's overhead.
 pub const MEMORY_ENTRY_COST: u64 = 512;
@@ -107,9 +107,9 @@ impl MemoryFs {
         self.lock().node_charge = memory.charge_node(0).ok();
     }
 
-    pub(super) fn capacity(&self) -> super::Capacity {
+    pub(super) fn capacity(&self) -> Capacity {
         let state = self.lock();
-        super::Capacity::of_limit(state.limit, state.used)
+        Capacity::of_limit(state.limit, state.used)
     }
 
     /// Leaves `bytes` of its content out of its limit, until the returned function is called.
@@ -336,7 +336,7 @@ impl Open {
         if inode.kind() == DescriptorType::SymbolicLink {
             return Err(ErrorCode::Unsupported);
         }
-        inode.mode = super::modes::permitted(mode, inode.kind());
+        inode.mode = permitted_mode(mode, inode.kind() == DescriptorType::Directory);
         inode.changed = SystemTime::now();
         Ok(())
     }

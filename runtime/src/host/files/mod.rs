@@ -8,8 +8,8 @@
 //!
 //! Beneath all of these lie the image's files, with the task's changes to them ([`overlay`]).
 //!
-//! Writes to the host's directories count against their [`Space`], and open files there against
-//! [`OPEN_FILES_MAX`].
+//! Writes to the host's directories count against their [`skep_storage::Space`], and open files
+//! there against [`OPEN_FILES_MAX`].
 //!
 //! `..` is resolved by name before any lookup, and never leads above the descriptor that a path
 //! starts from. A link inside a volume resolves within the volume, so it reaches the volume's own
@@ -40,7 +40,6 @@ mod public;
 mod range_locks;
 mod read_stream;
 mod resolve;
-mod space;
 mod statfs;
 mod threads;
 mod tree;
@@ -63,9 +62,6 @@ pub(crate) use listing::Listing;
 pub use memory::MEMORY_ENTRY_COST;
 pub use open_files::OPEN_FILES_MAX;
 pub use overlay::versions::{ImageListing, follow_image, list_image};
-pub use resolve::PATH_MAX;
-pub use space::Space;
-pub(crate) use space::{Capacity, ModeChange, SpaceLease};
 pub(crate) use tree::Tree;
 pub use writable::WritableLayer;
 

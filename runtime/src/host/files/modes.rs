@@ -7,11 +7,10 @@
 //! | gets an entry's metadata | the link count has the mode from [`SHIFT`] on, with the bit [`PRESENT`] |
 //! | sets the access time to [`SET_MODE`] | no time changes, and the seconds of the other time become the mode |
 //!
-//! On disk, the mode is the file's own, so backups, moves and `skep cp` keep it. See [`permitted`].
+//! On disk, the mode is the file's own, so backups, moves and `skep cp` keep it.
+//! See [`skep_storage::permitted_mode`].
 
-use std::fs::{File, Permissions};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 
 use cap_std::fs::{Dir, Metadata, MetadataExt};
 use rustix::fs::FileType;
@@ -34,18 +33,6 @@ pub(super) const SET_MODE: u64 = 0x1_736b_6570;
 /// CPython keeps 31 bits of a link count.
 pub(super) const SHIFT: u32 = 20;
 const PRESENT: u32 = 0o1000;
-
-/// The mode that a task gets for `mode`. It has no set-ID or sticky bit. The owner, who is the
-/// node, keeps its access, as root does in a container.
-pub(super) fn permitted(mode: u32, kind: DescriptorType) -> u32 {
-    (mode & 0o777) | if kind == DescriptorType::Directory { 0o700 } else { 0o600 }
-}
-
-/// Gives an open file or directory the permitted part of `mode`. Blocks.
-pub(super) fn apply(file: &File, mode: u32) -> io::Result<()> {
-    let kind = changeable(guest_stat(&Metadata::from_file(file)?).type_)?;
-    file.set_permissions(Permissions::from_mode(permitted(mode, kind)))
-}
 
 fn changeable(kind: DescriptorType) -> io::Result<DescriptorType> {
     match kind {

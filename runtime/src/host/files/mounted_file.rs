@@ -9,6 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use rustix::fs::OFlags;
+use skep_storage::Space;
 use wasmtime_wasi::filesystem::{self, Descriptor as HostEntry, FsPerms, OpenMode};
 use wasmtime_wasi::p2::bindings::filesystem::types::{
     DescriptorFlags, DescriptorStat, ErrorCode, HostDescriptor, MetadataHashValue, NewTimestamp,
@@ -19,7 +20,6 @@ use wasmtime_wasi::p2::{FsError, FsResult};
 use super::FilesView;
 use super::descriptor::Fd;
 use super::open_files::Opened;
-use super::space::Space;
 
 /// The largest replacement. It waits in memory, because it has no directory to be staged in.
 pub(super) const REPLACEMENT_BYTES_MAX: usize = 64 << 20;

@@ -6,6 +6,8 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use rustix::io::Errno;
+use skep_runtime_base::{Charge, FILE_SLOTS, MemoryBudget, Slot, SlotShare};
+use skep_storage::{SEEK_COST, Space};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wasmtime_wasi::p2::pipe::ClosedOutputStream;
 use wasmtime_wasi::p2::{
@@ -13,11 +15,7 @@ use wasmtime_wasi::p2::{
 };
 use wasmtime_wasi::runtime::{AbortOnDropJoinHandle, spawn};
 
-use super::space::{SEEK_COST, Space};
 use super::threads::{ThreadLease, ThreadShare};
-use crate::limits::memory::{Charge, MemoryBudget};
-use crate::limits::process::FILE_SLOTS;
-use crate::limits::slots::{Slot, SlotShare};
 
 /// How many host files and directories one task can have open, including through streams. Each
 /// takes a descriptor of the node's process. This is Linux's default limit for a process.
@@ -309,10 +307,10 @@ fn no_space(errno: Errno) -> StreamError {
 mod tests {
     use cap_std::ambient_authority;
     use cap_std::fs::Dir;
+    use skep_storage::DiskReserve;
     use wasmtime_wasi::p2::pipe::MemoryOutputPipe;
 
     use super::*;
-    use crate::DiskReserve;
 
     /// A stream that may write, although another writer has since taken all known room.
     async fn overtaken(is_full: bool) -> (HostWriteStream, MemoryOutputPipe, tempfile::TempDir) {

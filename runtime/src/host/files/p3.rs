@@ -10,6 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use skep_storage::PATH_MAX;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use wasmtime::StoreContextMut;
 use wasmtime::component::{
@@ -27,7 +28,6 @@ use wasmtime_wasi::p3::filesystem::{FilesystemError, FilesystemResult};
 
 use super::descriptor::Fd;
 use super::listing::Listing;
-use super::resolve::PATH_MAX;
 use super::{Files, FilesView, HasFiles};
 use crate::host::p3::{self, Code, reader, writer};
 

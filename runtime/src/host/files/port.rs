@@ -12,6 +12,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use skep_api::Device;
+use skep_runtime_base::{PipeReader, PipeWriter};
 use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorFlags, ErrorCode};
 use wasmtime_wasi::p2::{
     DynInputStream, DynOutputStream, FsError, FsResult, InputStream, OutputStream, Pollable,
@@ -22,7 +23,7 @@ use super::FilesView;
 use super::descriptor::{Descriptor, Fd};
 use super::read_stream::READ_MAX;
 use super::tree::VirtualFile;
-use crate::{Network, NetworkError, PipeReader, PipeWriter};
+use crate::{Network, NetworkError};
 
 /// Where a virtual file leads, and what the task may do there.
 pub(super) struct Port {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use skep_storage::PATH_MAX;
 use wasmtime::component::Resource;
 use wasmtime_wasi::filesystem::Descriptor as HostEntry;
 use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorType, ErrorCode, PathFlags};
@@ -14,9 +15,6 @@ use super::memory::Open;
 use super::open_files::Opened;
 use super::overlay::OverlayTarget;
 use super::tree::{Found, MountPath, MountSource, VirtualFile};
-
-/// The longest path, as on Linux.
-pub const PATH_MAX: usize = 4096;
 
 /// The target of a call on a path.
 pub(super) enum Target {

@@ -3,10 +3,10 @@
 //! A guest reads the link [`PREFIX`] followed by a path without links, and gets JSON. On a node of
 //! 0.5.0, there is no such link, whereas a new function would trap.
 
+use skep_storage::PATH_MAX;
 use wasmtime_wasi::p2::FsResult;
 use wasmtime_wasi::p2::bindings::filesystem::types::ErrorCode;
 
-use super::PATH_MAX;
 use super::tree::{Found, MountSource, Tree, components};
 
 pub(super) const PREFIX: &str = ".skep-space/";

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use skep_api::{Device, SCRATCH_DEFAULT};
+use skep_runtime_base::MemoryBudget;
+use skep_storage::Space;
 use wasmtime_wasi::filesystem::{Dir, FsPerms, OpenMode};
 use wasmtime_wasi::p2::bindings::filesystem::types::DescriptorType;
 
@@ -16,9 +18,7 @@ use super::mounted_file::MountedFile;
 use super::open_files::FileQuota;
 use super::overlay::{Cover, Overlay};
 use super::port::Port;
-use super::space::Space;
 use super::writable::WritableLayer;
-use crate::limits::memory::MemoryBudget;
 use crate::{FileData, ImageFiles, Network, PlanDir, PlanDirSource, PlanFile, StartError};
 
 /// A task's tree. It is immutable; only the contents of its mounts change.

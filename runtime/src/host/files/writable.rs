@@ -12,14 +12,11 @@ use parking_lot::{Mutex, RwLock};
 use rustix::fs::{FlockOperation, Mode, OFlags, flock, mkdirat, openat};
 use rustix::io::Errno;
 use skep_api::Bytes;
+use skep_storage::{BLOCK_COST, BYTES_PER_NAME, KEPT_LAYER_PREFIX, SEEK_COST, Space};
 
 use super::overlay::State;
-use super::space::{BLOCK_COST, SEEK_COST, Space};
 use super::written::WrittenFiles;
 
-/// A layer or a quota allows one name for this much of its size. By default, ext4 has one inode
-/// for as much.
-pub(super) const BYTES_PER_NAME: u64 = 16 << 10;
 /// The names that even the smallest layer may have.
 const NAMES_MIN: u64 = 64;
 
@@ -44,12 +41,6 @@ pub struct WritableLayer {
 pub(super) struct Unmeasured(pub(super) u64);
 
 impl WritableLayer {
-    /// How the name of a layer begins that ends with its task.
-    pub const PREFIX: &str = ".new-.layer";
-    /// How the name of a layer begins that outlives its task.
-    pub const KEPT_PREFIX: &str = ".layer-";
-    /// How the name of a tenant's directory of layers begins.
-    pub const TENANT_PREFIX: &str = ".layers-";
     /// How the names in a layer begin that keep its removed files while they are open.
     pub const OPEN_PREFIX: &str = "open-";
 
@@ -77,7 +68,7 @@ impl WritableLayer {
 
     /// Whether the next task gets its files.
     pub(super) fn is_kept(&self) -> bool {
-        self.name.starts_with(Self::KEPT_PREFIX)
+        self.name.starts_with(KEPT_LAYER_PREFIX)
     }
 
     pub(super) fn shared_state(&self, name: &str) -> Arc<RwLock<State>> {

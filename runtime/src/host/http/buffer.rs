@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
+use skep_runtime_base::{Charge, MemoryBudget, Refusal};
 use wasmtime_wasi_http::{Error, WasiBody};
-
-use crate::limits::memory::{Charge, MemoryBudget, Refusal};
 
 /// Bytes that count against a task's memory limit for as long as they exist.
 pub(crate) struct Buffer {

@@ -1,13 +1,15 @@
 //! TLS for requests to `https://`, with the errors of `wasi:http`.
 
+use skep_outbound::tls::Options;
+use skep_runtime_base::Pipe;
 use tokio_rustls::client::TlsStream;
 use wasmtime_wasi_http::Error;
 
+use crate::OutputStream;
 use crate::host::outbound::tls;
 use crate::host::stdio::LineWriter;
 use crate::host::task::Task;
 use crate::host::tls::{Failure, Kind};
-use crate::{OutputStream, Pipe};
 
 /// Encrypts a connection, and verifies the server's certificate for `host`.
 pub(super) async fn encrypt(
@@ -21,7 +23,7 @@ pub(super) async fn encrypt(
         log(task, host, port, &why);
         Error::ConfigurationError
     })?;
-    let options = tls::Options { protocol: Some(protocol), roots: &roots, ..Default::default() };
+    let options = Options { protocol: Some(protocol), roots: &roots, ..Default::default() };
     tls::encrypt(pipe, host, options).await.map_err(|error| {
         log(task, host, port, &error.with_hint());
         match error {

@@ -1,28 +1,16 @@
-//! The MQTT client, and Spin's interface for publishing with it.
-//!
-//! A broker may grant topics by client ID, and in MQTT 3.1.1 it acknowledges a message that it denies.
-//! It also ends a connection when another one has its ID. So the instances of a task take turns on one
-//! connection with the app's ID. A task adds a suffix if it has other replicas, or finds the ID shared.
-
-mod address;
-mod client_id;
-mod connection;
-mod publisher;
+//! Spin's interface for publishing to an MQTT broker.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use rumqttc::mqttbytes::QoS;
+use skep_mqtt::{Address, Publisher};
+use skep_outbound::{self as outbound, Allowance, Lease, Shared};
 use wasmtime::Result;
 use wasmtime::component::{ComponentType, Lift, Lower, Resource};
 
-pub(crate) use self::address::Address;
-pub(crate) use self::client_id::ClientIds;
-use self::client_id::ExactId;
-pub(crate) use self::connection::{Client, Connection, Incoming, Message, Refusal, Version};
-use self::publisher::{Login, Publisher};
 use super::define::{Blocking, Call, Convention, call, into_resource, resource};
-use super::outbound::{self, Allowance, Dialer, Lease, Shared};
+use super::outbound::TaskDialer;
 use super::state::State;
 use super::task::Task;
 use super::{Definitions, Interface};
@@ -34,8 +22,6 @@ pub(super) const INTERFACES: &[Interface] = &[
     ("spin:mqtt/mqtt@3.0.0", define::<super::define::Concurrent>),
 ];
 
-/// A task's connections to one broker that are in use at a time. Further calls wait.
-const CONNECTIONS_MAX: usize = 64;
 /// The protocol's limit.
 const TOPIC_BYTES_MAX: usize = u16::MAX as usize;
 
@@ -96,7 +82,7 @@ fn open(
     state: &mut State,
     (text, username, password, keep_alive): (String, String, String, u64),
 ) -> Call<Result<Handle, Error>> {
-    let dialer = Dialer::for_guest(state.task());
+    let dialer = TaskDialer::for_guest(state.task());
     let task = state.task().clone();
     let size = size_of::<Address>() + text.len() + username.len() + password.len();
     let address = Address::parse(&text, &username, &password, keep_alive);
@@ -137,15 +123,9 @@ fn keeps_client_id(task: &Task, address: &Address) -> bool {
 }
 
 async fn lease(task: &Task, address: &Address) -> Result<Lease<Publisher>, outbound::Error> {
-    let mut limits = task.destinations.limits(&address.endpoint, CONNECTIONS_MAX);
-    if address.has_exact_id() {
-        (limits.size, limits.shared_by) = (1, None);
-    }
-    let (dialer, exact) = (Dialer::for_guest(task), ExactId::of(task, address));
-    let open = Publisher::open(Login { dialer, address: address.clone(), exact });
-    let mut publisher = task.pool.lease(address.pool_key(), limits, open).await?;
-    publisher.switch_to(address).await?;
-    Ok(publisher)
+    let output = task.output.clone();
+    let warn = Arc::new(move |line: &str| output.line(OutputStream::Stderr, line.as_bytes()));
+    skep_mqtt::lease(TaskDialer::for_guest(task), &task.pool, &task.client_ids, warn, address).await
 }
 
 fn publish(

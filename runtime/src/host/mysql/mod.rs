@@ -1,22 +1,7 @@
 //! Spin's MySQL interfaces, for MySQL and MariaDB.
-//!
-//! `mysql_common` authenticates, and encodes and decodes packets. The clients that are built on it
-//! open their own sockets.
-//!
-//! | module | job |
-//! |---|---|
-//! | `address`, `login` | open a connection |
-//! | `packets` | splits and joins packets |
-//! | `connection` | runs statements |
-//! | `values` | converts parameters and results |
 
-mod address;
-mod connection;
-mod login;
-mod packets;
-mod values;
+use skep_mysql::Connection;
 
-use self::connection::Connection;
 use super::Interface;
 use super::sql::types::{Column, DataType, Error, LegacyError, Parameter, Value};
 use super::sql::{self, Version};
@@ -39,7 +24,7 @@ impl Version for Unversioned {
     type Column = Column<DataType>;
     type Error = LegacyError;
 
-    fn parameter(parameter: Parameter) -> Result<Value, Error> {
+    fn parameter(parameter: Parameter) -> Result<skep_mysql::Value, skep_outbound::sql::Error> {
         Ok(parameter.into())
     }
 }
@@ -51,15 +36,16 @@ impl Version for Versioned {
     type Column = Column<DataType>;
     type Error = Error;
 
-    fn parameter(parameter: Parameter) -> Result<Value, Error> {
+    fn parameter(parameter: Parameter) -> Result<skep_mysql::Value, skep_outbound::sql::Error> {
         Ok(parameter.into())
     }
 }
 
 #[cfg(feature = "wasi-0-3")]
 fn version_3(to: &mut super::Definitions<'_>) -> wasmtime::Result<()> {
+    use skep_outbound::Shared;
+
     use super::define::{Concurrent, resource};
-    use super::outbound::Shared;
 
     resource::<Shared<Connection>>(to, "connection")?;
     sql::define_open_and_execute::<Versioned, Concurrent>(to, "")?;

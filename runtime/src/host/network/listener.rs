@@ -190,8 +190,9 @@ impl Queue {
 mod tests {
     use std::future::poll_fn;
 
+    use skep_runtime_base::Pipe;
+
     use super::*;
-    use crate::Pipe;
 
     fn connection() -> (Connection, Pipe) {
         let (near, far) = Pipe::pair();

@@ -5,8 +5,6 @@
 
 pub(crate) mod datagram;
 pub(crate) mod listener;
-pub(crate) mod pipe;
-pub(crate) mod requests;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -14,8 +12,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::{Request, Response};
+use skep_runtime_base::Pipe;
 
-use crate::{HttpBody, Inbox, Listener, Pipe};
+use crate::{HttpBody, Inbox, Listener};
 
 /// A task's network.
 #[async_trait]

@@ -5,13 +5,15 @@ use std::sync::Arc;
 
 use rustls::pki_types::CertificateDer;
 use skep_api::{ConnectionSettings, Error, ErrorKind, Result};
+use skep_outbound::tls::Options;
+use skep_runtime_base::Pipe;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 use url::Url;
 
 use crate::host::network::destinations_of;
 use crate::host::outbound::{Destinations, tls};
-use crate::{Network, NetworkError, Pipe, Plan};
+use crate::{Network, NetworkError, Plan};
 
 pub struct ServerConnector {
     network: Arc<dyn Network>,
@@ -78,6 +80,6 @@ async fn encrypt(
     host: &str,
     roots: &[CertificateDer<'static>],
 ) -> std::result::Result<TlsStream<Pipe>, tls::Error> {
-    let options = tls::Options { protocol: Some("http/1.1"), roots, ..Default::default() };
+    let options = Options { protocol: Some("http/1.1"), roots, ..Default::default() };
     Box::pin(tls::encrypt(pipe, host, options)).await
 }

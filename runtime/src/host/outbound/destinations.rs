@@ -3,8 +3,9 @@
 
 use rustls::pki_types::CertificateDer;
 use skep_api::ConnectionSettings;
+use skep_outbound::{Endpoint, PoolKey, PoolLimits};
 
-use super::{Endpoint, PoolKey, PoolLimits, tls};
+use super::tls;
 use crate::{FileData, PlanFile};
 
 /// Each entry of the option `connections`, with the file that its `ca` names.

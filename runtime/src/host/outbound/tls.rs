@@ -13,10 +13,11 @@ use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
+use skep_outbound::tls::{CA_HINT, Options};
+use skep_runtime_base::Pipe;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::Pipe;
 use crate::host::tls::{
     Authorities, CertificateSet, Failure, NameCheck, Verification, Verifier, parse_certificate,
     provider,
@@ -25,16 +26,6 @@ use crate::host::tls::{
 /// How often the machine's certificates are read again, because system updates change them.
 pub(crate) const ROOTS_AGE_MAX: Duration = Duration::from_secs(3600);
 
-/// The names that addresses use for a machine's certificate authorities.
-const SYSTEM_ROOTS: &[&str] = &[
-    "system",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-    "/etc/ssl/certs/ca-certificates.crt",
-];
-const CA_HINT: &str = "set the server's `ca` in the service option `connections`";
-
 /// The machine's certificate authorities, and when they were read.
 static ROOTS: Mutex<Option<(Instant, Arc<CertificateSet>)>> = Mutex::new(None);
 
@@ -42,37 +33,6 @@ static ROOTS: Mutex<Option<(Instant, Arc<CertificateSet>)>> = Mutex::new(None);
 type RootSource = fn() -> Option<Vec<CertificateDer<'static>>>;
 
 static ROOT_SOURCE: OnceLock<RootSource> = OnceLock::new();
-
-/// What differs between the protocols.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Options<'a> {
-    /// The protocol to offer with ALPN.
-    pub(crate) protocol: Option<&'static str>,
-    /// The certificate authorities to trust besides the machine's.
-    pub(crate) roots: &'a [CertificateDer<'static>],
-    pub(crate) trust: Trust,
-}
-
-/// What an address says about its server's certificate.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Trust {
-    /// It names a file with a private authority, for which [`Options::roots`] must stand in.
-    pub(crate) needs_roots: bool,
-    /// A certificate from [`Options::roots`] can have any name, and no other is accepted.
-    pub(crate) allows_any_name: bool,
-}
-
-impl Trust {
-    /// Records that the address names this file of authorities. The file is never opened.
-    pub(crate) fn name_file(&mut self, path: &str) {
-        self.needs_roots = !SYSTEM_ROOTS.contains(&path);
-    }
-
-    /// The refusal of an option that would accept any certificate.
-    pub(crate) fn always_verified(option: &str) -> String {
-        format!("`{option}` cannot turn off the check of certificates; remove it, and {CA_HINT}")
-    }
-}
 
 /// Why a connection cannot be encrypted.
 #[derive(Debug, thiserror::Error)]

@@ -1,41 +1,21 @@
-//! Spin's PostgreSQL interfaces.
-//!
-//! The `rust-postgres` crates parse addresses, authenticate, and encode and decode messages. Their
-//! client is not used: it buffers messages of any size, and follows nested types by recursion for
-//! as long as the server describes more.
-//!
-//! | module | job |
-//! |---|---|
-//! | `address`, `options`, `login` | open a connection |
-//! | `connection` | runs statements |
-//! | `reuse` | resets or ends a session |
-//! | `encode`, `decode` | convert parameters and results |
-//! | `types`, `older` | the types of version 4, and their conversion for the versions before it |
+//! Spin's PostgreSQL interfaces. `types` has those of version 4, and `older` the earlier ones.
 
-mod address;
-mod connection;
-mod decode;
-mod encode;
-mod login;
 mod older;
-mod options;
-mod reuse;
-#[cfg(test)]
-mod tests;
 mod types;
 
 use std::future::ready;
 use std::sync::Arc;
 
 use rustls::pki_types::CertificateDer;
+use skep_outbound::Allowance;
+use skep_postgres::{Connection, roots_size};
 use wasmtime::Result;
 use wasmtime::component::Resource;
 use zeroize::Zeroizing;
 
-use self::connection::Connection;
 use self::older::{Unversioned, Version2, Version3};
 use super::define::{Blocking, Call, Convention, call, resource};
-use super::outbound::{Allowance, tls};
+use super::outbound::{TaskDialer, tls};
 use super::sql::{self, Opened, Version};
 use super::state::{HasState, State};
 use super::{Definitions, Interface};
@@ -62,7 +42,9 @@ impl Version for Version4 {
     type Column = types::Column;
     type Error = types::Error;
 
-    fn parameter(parameter: types::Parameter) -> Result<types::Value, sql::types::Error> {
+    fn parameter(
+        parameter: types::Parameter,
+    ) -> Result<skep_postgres::Value, skep_outbound::sql::Error> {
         Ok(parameter.into())
     }
 }
@@ -121,13 +103,9 @@ fn build(state: &mut State, (handle,): (Resource<Builder>,)) -> Call<Opened<Vers
     let address = builder.address.clone();
     let roots = builder.roots.clone();
     call(async move {
-        let _allowance = Allowance::for_request(&task.memory, address.len() + size(&roots))?;
-        login::lease(&task, &address, roots).await
+        let _allowance = Allowance::for_request(&task.memory, address.len() + roots_size(&roots))?;
+        skep_postgres::lease(TaskDialer::for_guest(&task), &task.pool, &address, roots).await
     })
-}
-
-fn size(roots: &[CertificateDer<'_>]) -> usize {
-    size_of_val(roots) + roots.iter().map(|root| root.len()).sum::<usize>()
 }
 
 impl Builder {
@@ -136,7 +114,7 @@ impl Builder {
             return Err(format!("the text has at most {ROOTS_BYTES_MAX} bytes, got {}", pem.len()));
         }
         let roots = tls::parse_roots(pem.as_bytes())?;
-        let growth = size(&roots).saturating_sub(size(&self.roots));
+        let growth = roots_size(&roots).saturating_sub(roots_size(&self.roots));
         self.allowance.add(growth).map_err(|error| error.to_string())?;
         self.roots = roots.into();
         Ok(())

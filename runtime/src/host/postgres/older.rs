@@ -1,9 +1,9 @@
 //! The versions before 4. A value of a type that a version lacks is `unsupported` in it.
 
+use skep_outbound::sql;
+use skep_postgres::{self as client, Connection, Date, DateTime, Failure, Time};
 use wasmtime::component::{ComponentType, Lift, Lower};
 
-use super::connection::Connection;
-use super::types::{self as v4, Date, DateTime, Failure, Time};
 use crate::host::sql::Version;
 use crate::host::sql::types::{self as v2, Column, Error, LegacyError, define_values};
 
@@ -17,6 +17,7 @@ define_values! {
     #[component(enum)]
     #[repr(u8)]
     enum DataType { .., Other }
+    from client if "postgres" { _ => Value::Unsupported, _ => DataType::Other }
 
     "boolean" => Boolean(bool),
     "int8" => Int8(i8),
@@ -33,36 +34,31 @@ define_values! {
     "timestamp" => Timestamp(i64);
 }
 
-/// Converts the listed cases, which both versions have, from version 4.
-macro_rules! convert_from_version_4 {
-    ($value:ty, $data_type:ty: $($case:ident),*) => {
-        impl From<v4::Value> for $value {
-            fn from(value: v4::Value) -> Self {
+/// Converts the listed cases, which version 2 has, from the client's.
+macro_rules! convert_to_version_2 {
+    ($($case:ident),*) => {
+        impl From<client::Value> for v2::Value {
+            fn from(value: client::Value) -> Self {
                 match value {
-                    $(v4::Value::$case(value) => Self::$case(value),)*
-                    v4::Value::Null => Self::Null,
+                    $(client::Value::$case(value) => Self::$case(value),)*
+                    client::Value::Null => Self::Null,
                     _ => Self::Unsupported,
                 }
             }
         }
 
-        impl From<v4::Column> for Column<$data_type> {
-            fn from(column: v4::Column) -> Self {
-                let data_type = match column.data_type {
-                    $(v4::DataType::$case => <$data_type>::$case,)*
-                    _ => <$data_type>::Other,
-                };
-                Self { name: column.name, data_type }
+        impl From<client::DataType> for v2::DataType {
+            fn from(kind: client::DataType) -> Self {
+                match kind {
+                    $(client::DataType::$case => Self::$case,)*
+                    _ => Self::Other,
+                }
             }
         }
     };
 }
 
-convert_from_version_4!(v2::Value, v2::DataType:
-    Boolean, Int8, Int16, Int32, Int64, Floating32, Floating64, Str, Binary);
-convert_from_version_4!(Value, DataType:
-    Boolean, Int8, Int16, Int32, Int64, Floating32, Floating64, Str, Binary,
-    Date, Time, Datetime, Timestamp);
+convert_to_version_2!(Boolean, Int8, Int16, Int32, Int64, Floating32, Floating64, Str, Binary);
 
 impl Version for Unversioned {
     type Database = Connection;
@@ -71,7 +67,7 @@ impl Version for Unversioned {
     type Column = Column<v2::DataType>;
     type Error = LegacyError;
 
-    fn parameter(parameter: v2::Parameter) -> Result<v4::Value, Error> {
+    fn parameter(parameter: v2::Parameter) -> Result<client::Value, sql::Error> {
         Version2::parameter(parameter)
     }
 }
@@ -83,23 +79,23 @@ impl Version for Version2 {
     type Column = Column<v2::DataType>;
     type Error = Error;
 
-    fn parameter(parameter: v2::Parameter) -> Result<v4::Value, Error> {
+    fn parameter(parameter: v2::Parameter) -> Result<client::Value, sql::Error> {
         use v2::Parameter::{Uint8, Uint16, Uint32, Uint64};
 
         Ok(match parameter {
-            v2::Parameter::Boolean(value) => v4::Value::Boolean(value),
-            v2::Parameter::Int8(value) => v4::Value::Int8(value),
-            v2::Parameter::Int16(value) => v4::Value::Int16(value),
-            v2::Parameter::Int32(value) => v4::Value::Int32(value),
-            v2::Parameter::Int64(value) => v4::Value::Int64(value),
-            v2::Parameter::Floating32(value) => v4::Value::Floating32(value),
-            v2::Parameter::Floating64(value) => v4::Value::Floating64(value),
-            v2::Parameter::Str(value) => v4::Value::Str(value),
-            v2::Parameter::Binary(value) => v4::Value::Binary(value),
-            v2::Parameter::Null => v4::Value::Null,
+            v2::Parameter::Boolean(value) => client::Value::Boolean(value),
+            v2::Parameter::Int8(value) => client::Value::Int8(value),
+            v2::Parameter::Int16(value) => client::Value::Int16(value),
+            v2::Parameter::Int32(value) => client::Value::Int32(value),
+            v2::Parameter::Int64(value) => client::Value::Int64(value),
+            v2::Parameter::Floating32(value) => client::Value::Floating32(value),
+            v2::Parameter::Floating64(value) => client::Value::Floating64(value),
+            v2::Parameter::Str(value) => client::Value::Str(value),
+            v2::Parameter::Binary(value) => client::Value::Binary(value),
+            v2::Parameter::Null => client::Value::Null,
             Uint8(_) | Uint16(_) | Uint32(_) | Uint64(_) => {
                 let text = "PostgreSQL has no unsigned integers; pass a signed one";
-                return Err(Error::ValueConversionFailed(text.to_owned()));
+                return Err(sql::Error::ValueConversionFailed(text.to_owned()));
             }
         })
     }
@@ -112,37 +108,19 @@ impl Version for Version3 {
     type Column = Column<DataType>;
     type Error = Error;
 
-    fn parameter(parameter: Parameter) -> Result<v4::Value, Error> {
-        Ok(match parameter {
-            Parameter::Boolean(value) => v4::Value::Boolean(value),
-            Parameter::Int8(value) => v4::Value::Int8(value),
-            Parameter::Int16(value) => v4::Value::Int16(value),
-            Parameter::Int32(value) => v4::Value::Int32(value),
-            Parameter::Int64(value) => v4::Value::Int64(value),
-            Parameter::Floating32(value) => v4::Value::Floating32(value),
-            Parameter::Floating64(value) => v4::Value::Floating64(value),
-            Parameter::Str(value) => v4::Value::Str(value),
-            Parameter::Binary(value) => v4::Value::Binary(value),
-            Parameter::Date(value) => v4::Value::Date(value),
-            Parameter::Time(value) => v4::Value::Time(value),
-            Parameter::Datetime(value) => v4::Value::Datetime(value),
-            Parameter::Timestamp(value) => v4::Value::Timestamp(value),
-            Parameter::Null => v4::Value::Null,
-        })
+    fn parameter(parameter: Parameter) -> Result<client::Value, sql::Error> {
+        Ok(parameter.into())
     }
 }
 
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
-        match failure {
-            Failure::Server(error) => Self::QueryFailed(error.text),
-            Failure::Host(error) => error,
-        }
+        sql::Error::from(failure).into()
     }
 }
 
 impl From<Failure> for LegacyError {
     fn from(failure: Failure) -> Self {
-        Error::from(failure).into()
+        sql::Error::from(failure).into()
     }
 }

@@ -1,19 +1,14 @@
-//! The types of `spin:postgres` 4, in which the connection works.
+//! The types of `spin:postgres` 4.
 
+use skep_outbound::sql;
+use skep_postgres::{self as client, Date, DateTime, Failure, Time};
 use wasmtime::component::{ComponentType, Lift, Lower};
 
-use crate::host::outbound;
-use crate::host::sql::ALLOCATION_COST;
+use super::types as v4;
 use crate::host::sql::types::{self as common, define_values};
 
-/// Year, month and day.
-pub(super) type Date = (i32, u8, u8);
-/// Hour, minute, second and nanosecond.
-pub(super) type Time = (u8, u8, u8, u32);
-/// A date and a time in UTC.
-pub(super) type DateTime = (i32, u8, u8, u8, u8, u8, u32);
 /// The lower and the upper bound, if the range has them.
-pub(super) type Range<T> = (Option<(T, Bound)>, Option<(T, Bound)>);
+type Range<T, B = Bound> = (Option<(T, B)>, Option<(T, B)>);
 pub(super) type Column = common::Column<DataType>;
 
 define_values! {
@@ -23,6 +18,10 @@ define_values! {
         ..,
         /// With the server's name for it.
         Other(String)
+    }
+    from client if "postgres" {
+        client::Value::Unsupported(raw) => Value::Unsupported(raw),
+        client::DataType::Other(name) => DataType::Other(name)
     }
 
     "boolean" => Boolean(bool),
@@ -41,14 +40,14 @@ define_values! {
     "uuid" => Uuid(String),
     "jsonb" => Jsonb(Vec<u8>),
     "decimal" => Decimal(String),
-    "range-int32" => RangeInt32(Range<i32>),
-    "range-int64" => RangeInt64(Range<i64>),
-    "range-decimal" => RangeDecimal(Range<String>),
+    "range-int32" => RangeInt32(Range<i32>) via range,
+    "range-int64" => RangeInt64(Range<i64>) via range,
+    "range-decimal" => RangeDecimal(Range<String>) via range,
     "array-int32" => ArrayInt32(Vec<Option<i32>>),
     "array-int64" => ArrayInt64(Vec<Option<i64>>),
     "array-decimal" => ArrayDecimal(Vec<Option<String>>),
     "array-str" => ArrayStr(Vec<Option<String>>),
-    "interval" => Interval(Interval);
+    "interval" => Interval(Interval) via From::from;
     Vec<u8>
 }
 
@@ -65,9 +64,9 @@ pub(in crate::host) enum Bound {
 #[derive(Debug, PartialEq, Eq, ComponentType, Lift, Lower)]
 #[component(record)]
 pub(in crate::host) struct Interval {
-    pub(super) micros: i64,
-    pub(super) days: i32,
-    pub(super) months: i32,
+    micros: i64,
+    days: i32,
+    months: i32,
 }
 
 #[derive(ComponentType, Lift, Lower)]
@@ -95,97 +94,58 @@ pub(in crate::host) enum QueryError {
 }
 
 /// An error that the server reported.
-#[derive(Debug, Default, ComponentType, Lift, Lower)]
+#[derive(Debug, ComponentType, Lift, Lower)]
 #[component(record)]
 pub(in crate::host) struct ServerError {
     #[component(name = "as-text")]
-    pub(super) text: String,
-    pub(super) severity: String,
-    pub(super) code: String,
-    pub(super) message: String,
-    pub(super) detail: Option<String>,
-    pub(super) extras: Vec<(String, String)>,
+    text: String,
+    severity: String,
+    code: String,
+    message: String,
+    detail: Option<String>,
+    extras: Vec<(String, String)>,
 }
 
-/// Why a call failed, before it is converted to a version's error.
-#[derive(Debug)]
-pub(in crate::host) enum Failure {
-    Server(Box<ServerError>),
-    Host(common::Error),
+fn range<T, A, B: From<A>>((lower, upper): Range<T, A>) -> Range<T, B> {
+    let convert = |(value, bound): (T, A)| (value, B::from(bound));
+    (lower.map(convert), upper.map(convert))
 }
 
-impl Value {
-    /// The memory that it holds besides itself.
-    pub(super) fn heap_size(&self) -> usize {
-        let string = |text: &String| ALLOCATION_COST + text.len();
-        match self {
-            Self::Str(text) | Self::Uuid(text) | Self::Decimal(text) => string(text),
-            Self::Binary(bytes) | Self::Jsonb(bytes) | Self::Unsupported(bytes) => bytes.len(),
-            Self::RangeDecimal((lower, upper)) => {
-                lower.iter().chain(upper).map(|(text, _)| string(text)).sum()
+/// Converts a bound and an interval from the types of one module to those of another.
+macro_rules! convert_parts {
+    ($from:ident => $to:ident) => {
+        impl From<$from::Bound> for $to::Bound {
+            fn from(bound: $from::Bound) -> Self {
+                if bound == $from::Bound::Inclusive { Self::Inclusive } else { Self::Exclusive }
             }
-            Self::ArrayInt32(items) => size_of_val(&items[..]),
-            Self::ArrayInt64(items) => size_of_val(&items[..]),
-            Self::ArrayDecimal(items) | Self::ArrayStr(items) => {
-                size_of_val(&items[..]) + items.iter().flatten().map(string).sum::<usize>()
-            }
-            _ => 0,
         }
-    }
+
+        impl From<$from::Interval> for $to::Interval {
+            fn from($from::Interval { micros, days, months }: $from::Interval) -> Self {
+                Self { micros, days, months }
+            }
+        }
+    };
 }
 
-impl Failure {
-    /// A failed query. Spin reports lost connections and unreadable values in this way too.
-    pub(super) fn query(text: impl ToString) -> Self {
-        Self::Host(common::Error::QueryFailed(text.to_string()))
-    }
-}
-
-impl From<outbound::Error> for Failure {
-    fn from(error: outbound::Error) -> Self {
-        Self::query(error)
-    }
-}
-
-impl From<common::Error> for Failure {
-    fn from(error: common::Error) -> Self {
-        Self::Host(error)
-    }
-}
+convert_parts!(client => v4);
+convert_parts!(v4 => client);
 
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
         match failure {
-            Failure::Server(error) => Self::QueryFailed(QueryError::Server(*error)),
+            Failure::Server(error) => {
+                let client::ServerError { text, severity, code, message, detail, extras } = *error;
+                let error = ServerError { text, severity, code, message, detail, extras };
+                Self::QueryFailed(QueryError::Server(error))
+            }
             Failure::Host(error) => match error {
-                common::Error::ConnectionFailed(text) => Self::ConnectionFailed(text),
-                common::Error::BadParameter(text) => Self::BadParameter(text),
-                common::Error::QueryFailed(text) => Self::QueryFailed(QueryError::Text(text)),
-                common::Error::ValueConversionFailed(text) => Self::ValueConversionFailed(text),
-                common::Error::Other(text) => Self::Other(text),
+                sql::Error::ConnectionFailed(text) => Self::ConnectionFailed(text),
+                sql::Error::BadParameter(text) => Self::BadParameter(text),
+                sql::Error::QueryFailed(text) => Self::QueryFailed(QueryError::Text(text)),
+                sql::Error::ValueConversionFailed(text) => Self::ValueConversionFailed(text),
+                sql::Error::Other(text) => Self::Other(text),
             },
-        }
-    }
-}
-
-/// A message that cannot be encoded or decoded.
-impl From<std::io::Error> for Failure {
-    fn from(error: std::io::Error) -> Self {
-        Self::query(error)
-    }
-}
-
-impl std::fmt::Display for Failure {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Server(error) => f.write_str(&error.text),
-            Self::Host(
-                common::Error::ConnectionFailed(text)
-                | common::Error::BadParameter(text)
-                | common::Error::QueryFailed(text)
-                | common::Error::ValueConversionFailed(text)
-                | common::Error::Other(text),
-            ) => f.write_str(text),
         }
     }
 }

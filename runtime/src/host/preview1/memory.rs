@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use skep_storage::PATH_MAX;
 use wasmtime::format_err;
 
 use super::errno::{Errno, Failure, Result};
 use super::records::field;
-use crate::PATH_MAX;
 
 /// How many buffers one read or write uses, as on Linux. With more, the transfer is short.
 const BUFFERS_MAX: u32 = 1024;

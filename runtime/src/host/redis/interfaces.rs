@@ -1,13 +1,14 @@
 //! Spin's Redis interfaces. The unversioned one takes an address where the others take a connection.
 
 use redis::{Arg, Cmd, FromRedisValue, Value, cmd};
+use skep_outbound::{self as outbound, Allowance, Shared};
+use skep_redis::{Address, Connection, command};
 use wasmtime::Result;
 use wasmtime::component::{ComponentType, Lift, Lower, Resource};
 
 use super::errors::{Error, LegacyError};
-use super::{Address, Connection, command};
 use crate::host::define::{Blocking, Call, Convention, call, into_resource, resource};
-use crate::host::outbound::{self, Allowance, Dialer, Shared};
+use crate::host::outbound::TaskDialer;
 use crate::host::state::State;
 use crate::host::{Definitions, Interface};
 
@@ -118,7 +119,7 @@ fn open(state: &mut State, (address,): (String,)) -> Call<Opened> {
     let address = Address::parse(&address);
     call(async move {
         let address = address?;
-        let dialer = Dialer::for_guest(&task);
+        let dialer = TaskDialer::for_guest(&task);
         dialer.check(&address.endpoint)?;
         let key = address.pool_key("guest");
         let limits = dialer.limits(&address.endpoint, CONNECTIONS_MAX);

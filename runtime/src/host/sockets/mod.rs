@@ -1,7 +1,7 @@
 //! Virtual sockets: `wasi:sockets` on the task's network.
 //!
 //! These are not sockets of the host. Each is a [`Listener`](crate::Listener), one end of a
-//! [`Pipe`](crate::Pipe) or an [`Inbox`](crate::Inbox) for datagrams, provided by the plan's
+//! [`Pipe`](skep_runtime_base::Pipe) or an [`Inbox`](crate::Inbox) for datagrams, provided by the plan's
 //! [`Network`](crate::Network). They behave as a program expects of real sockets, including the
 //! errors, except that a sender never learns that a datagram had no receiver.
 //!
@@ -24,6 +24,7 @@ mod upstream;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use skep_runtime_base::{Charge, MemoryBudget, PIPE_BUFFER_MAX};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wasmtime::component::{HasData, ResourceTable};
 use wasmtime_wasi::p2::bindings::sockets::network::ErrorCode;
@@ -31,10 +32,9 @@ use wasmtime_wasi::p2::bindings::sockets::network::ErrorCode;
 pub(crate) use self::module::Socket;
 pub(crate) use self::upstream::UpstreamWaits;
 pub use self::upstream::upstream_addresses;
+use crate::NetworkError;
 use crate::host::lifecycle::StopSignals;
 use crate::host::task::Task;
-use crate::limits::memory::{Charge, MemoryBudget};
-use crate::{NetworkError, PIPE_BUFFER_MAX};
 
 /// The state that a socket call uses.
 pub(crate) struct SocketsView<'a> {

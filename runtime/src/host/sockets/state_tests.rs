@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use proptest::prelude::*;
 use skep_api::{Grant, Limits, NanoCpus};
 use skep_executor::{Executor, Share, Ticker};
+use skep_runtime_base::{MemoryBudget, Pipe};
 use wasmtime_wasi::p2::bindings::sockets::network::ErrorCode;
 
 use super::tcp::{Family, State, TcpSocket};
@@ -17,10 +18,9 @@ use super::udp::{self, UdpSocket};
 use crate::host::lifecycle::StopSignals;
 use crate::host::network::listener::listener;
 use crate::host::task::Task;
-use crate::limits::memory::MemoryBudget;
 use crate::{
     Connection, Inbox, InboxHandle, Listener, ListenerHandle, Network, NetworkError, Output,
-    OutputStream, Pipe, Plan, inbox,
+    OutputStream, Plan, inbox,
 };
 
 /// An address that the task does not have.

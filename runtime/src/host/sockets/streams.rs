@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
+use skep_runtime_base::{Backlog, PipeReader, PipeWriter};
 use tokio::runtime::Handle;
 use wasmtime_wasi::p2::{InputStream, OutputStream, Pollable, StreamError, StreamResult};
 
 use super::{SocketQuota, UpstreamWaits};
 use crate::host::lifecycle::StopSignals;
-use crate::host::network::pipe::{Backlog, PipeReader, PipeWriter};
 
 /// The size of one read.
 const READ_MAX: usize = 64 * 1024;
@@ -249,12 +249,10 @@ fn failed(error: io::Error) -> StreamError {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
+    use skep_runtime_base::{NodeMemory, PIPE_BUFFER_MAX, Pipe, STALL_TIME_MAX};
     use tokio::io::AsyncReadExt;
 
     use super::*;
-    use crate::host::network::pipe::STALL_TIME_MAX;
-    use crate::limits::memory::NodeMemory;
-    use crate::{PIPE_BUFFER_MAX, Pipe};
 
     const MIB: usize = 1 << 20;
 

@@ -83,8 +83,8 @@ impl Default for Options {
             keep_alive_interval_ns: 75 * SECOND,
             keep_alive_count: 9,
             hop_limit: 64,
-            receive_buffer: crate::PIPE_BUFFER_MAX as u64,
-            send_buffer: crate::PIPE_BUFFER_MAX as u64,
+            receive_buffer: skep_runtime_base::PIPE_BUFFER_MAX as u64,
+            send_buffer: skep_runtime_base::PIPE_BUFFER_MAX as u64,
             owner: None,
         }
     }

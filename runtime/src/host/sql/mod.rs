@@ -9,13 +9,15 @@ pub(super) mod types;
 
 use std::sync::Arc;
 
+use skep_outbound::sql::{self, Database};
+use skep_outbound::{self as outbound, Allowance, Lease, Pooled, RESULT_BYTES_MAX, Shared};
 use wasmtime::component::{ComponentType, Lift, Lower, Resource};
 use wasmtime::{Result, StoreContextMut};
 
 #[cfg(feature = "wasi-0-3")]
 pub(super) use self::rows::define_streaming_query;
 use super::define::{Blocking, Call, Convention, call, resource};
-use super::outbound::{self, Allowance, Lease, Pooled, RESULT_BYTES_MAX, Shared};
+use super::outbound::TaskDialer;
 use super::state::{HasState, State, StoreData};
 use super::task::Task;
 use super::{Definitions, Interface};
@@ -24,64 +26,15 @@ use super::{Definitions, Interface};
 pub(super) const INTERFACES: &[Interface] =
     &[("fermyon:spin/rdbms-types", |_| Ok(())), ("fermyon:spin/rdbms-types@2.0.0", |_| Ok(()))];
 
-/// A task's connections to one address, as in Spin. PostgreSQL accepts 100 by default.
-pub(super) const CONNECTIONS_MAX: usize = 64;
-/// The memory that a string or a list takes besides its content, with spare room in its own list.
-pub(super) const ALLOCATION_COST: usize = 64;
-
-/// A connection to a SQL server. Each call first skips what an earlier one left unread.
-pub(super) trait Database: Pooled + Sized {
-    /// A parameter, or a value in a row.
-    type Value: Send + 'static;
-    type Column: Send + 'static;
-    /// What a statement without rows returns.
-    type Executed: Lower + 'static;
-    type Error: From<outbound::Error> + From<types::Error> + Send + 'static;
-
-    /// The memory that a parameter holds besides itself.
-    fn heap_size(value: &Self::Value) -> usize;
-
-    /// Takes a connection from the task's pool.
-    fn open(
-        task: &Task,
-        address: &str,
-    ) -> impl Future<Output = Result<Lease<Self>, outbound::Error>> + Send;
-
-    /// Runs a statement to its end, and drops its rows.
-    fn execute(
-        &mut self,
-        text: String,
-        parameters: Vec<Self::Value>,
-    ) -> impl Future<Output = Result<Self::Executed, Self::Error>> + Send;
-
-    /// Runs a statement up to its first row. Charges the columns to `result`.
-    fn query(
-        &mut self,
-        text: String,
-        parameters: Vec<Self::Value>,
-        result: &mut Allowance,
-    ) -> impl Future<Output = Result<Vec<Self::Column>, Self::Error>> + Send;
-
-    /// The next row of the query, charged to `result`. Cancelling it can lose the query's error.
-    fn next_row(
-        &mut self,
-        result: &mut Allowance,
-    ) -> impl Future<Output = Result<Option<Vec<Self::Value>>, Self::Error>> + Send;
-
-    /// Drops the remaining rows of the query, and returns the outcome that the server reports.
-    #[cfg(feature = "wasi-0-3")]
-    fn skip_rows(&mut self) -> impl Future<Output = Result<(), Self::Error>> + Send;
-}
-
 /// The types of one version of an interface.
 pub(super) trait Version: 'static {
-    type Database: Database;
+    type Database: Database<Executed: Lower>;
     type Parameter: Lift + Send + 'static;
     type Value: From<<Self::Database as Database>::Value> + Lift + Lower + Send + 'static;
     type Column: From<<Self::Database as Database>::Column> + Lower + Send + 'static;
     type Error: From<<Self::Database as Database>::Error> + Lift + Lower + Send + 'static;
 
-    fn parameter(parameter: Self::Parameter) -> Result<ValueOf<Self>, types::Error>;
+    fn parameter(parameter: Self::Parameter) -> Result<ValueOf<Self>, sql::Error>;
 }
 
 type ValueOf<V> = <<V as Version>::Database as Database>::Value;
@@ -108,13 +61,6 @@ struct Statement<D: Database> {
     text: String,
     parameters: Vec<D::Value>,
     allowance: Allowance,
-}
-
-/// Parses an address's own limit on connections. Only the service can exceed the default.
-pub(super) fn pool_size(option: &str, value: &str) -> Result<usize, String> {
-    let size = value.parse::<usize>().ok().filter(|size| *size > 0);
-    let size = size.ok_or_else(|| format!("`{option}` must be a number above zero"))?;
-    Ok(size.min(CONNECTIONS_MAX))
 }
 
 /// Defines the resource `connection` with its blocking functions.
@@ -151,12 +97,12 @@ pub(super) fn into_handle<V: Version>(
 }
 
 fn connection_failed<V: Version>(error: &outbound::Error) -> ErrorOf<V> {
-    types::Error::ConnectionFailed(error.to_string()).into()
+    sql::Error::ConnectionFailed(error.to_string()).into()
 }
 
 fn open<V: Version>(state: &mut State, (address,): (String,)) -> Call<Opened<V>> {
     let task = state.task().clone();
-    call(async move { V::Database::open(&task, &address).await })
+    call(async move { V::Database::open(TaskDialer::for_guest(&task), &task.pool, &address).await })
 }
 
 fn query_handle<V: Version>(
@@ -192,7 +138,7 @@ fn query_address<V: Version>(
     let task = state.task().clone();
     converted::<V, _>(async move {
         let statement = statement::<V>(&task, text, parameters)?;
-        let opened = V::Database::open(&task, &address).await;
+        let opened = V::Database::open(TaskDialer::for_guest(&task), &task.pool, &address).await;
         let mut connection = opened.map_err(|error| connection_failed::<V>(&error))?;
         query::<V>(&mut connection, statement).await
     })
@@ -206,7 +152,7 @@ fn execute_address<V: Version>(
     converted::<V, _>(async move {
         let Statement { text, parameters, allowance: _allowance } =
             statement::<V>(&task, text, parameters)?;
-        let opened = V::Database::open(&task, &address).await;
+        let opened = V::Database::open(TaskDialer::for_guest(&task), &task.pool, &address).await;
         let mut connection = opened.map_err(|error| connection_failed::<V>(&error))?;
         connection.execute(text, parameters).await
     })

@@ -13,19 +13,17 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use skep_executor::PANICKED;
+use skep_outbound::sql::{self, Database};
+use skep_outbound::{Allowance, Lease, Pooled, RESULT_BYTES_MAX, Shared};
 use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use wasmtime::component::{
     Destination, FutureReader, StreamProducer, StreamReader, StreamResult, VecBuffer,
 };
 use wasmtime::{Result, StoreContextMut};
 
-use super::{
-    Database, ErrorOf, Handle, Request, Statement, Version, convert_all, converted, statement,
-    types,
-};
+use super::{ErrorOf, Handle, Request, Statement, Version, convert_all, converted, statement};
 use crate::host::Definitions;
 use crate::host::define::{Call, Concurrent, Convention};
-use crate::host::outbound::{Allowance, Lease, Pooled, RESULT_BYTES_MAX, Shared};
 use crate::host::state::{HasState, State, StoreData};
 use crate::host::stream::Streamed;
 
@@ -121,7 +119,7 @@ fn stream<V: Version>(
     let end = async move {
         let result: Result<(), ErrorOf<V>> = match outcome.await {
             Ok(result) => result,
-            Err(_) => Err(types::Error::Other(PANICKED.to_owned()).into()),
+            Err(_) => Err(sql::Error::Other(PANICKED.to_owned()).into()),
         };
         let result: Result<(), V::Error> = result.map_err(Into::into);
         wasmtime::error::Ok(result)

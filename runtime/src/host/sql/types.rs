@@ -1,15 +1,18 @@
 //! The types of `fermyon:spin/rdbms-types`, which `spin:mysql` repeats.
 
+use skep_outbound::sql;
 use wasmtime::component::{ComponentType, Lift, Lower};
-
-use crate::host::outbound;
 
 /// Defines a version's `Parameter`, its `DataType`, which ends with the case `other`, and its `Value`,
 /// which ends with `unsupported`. After the semicolon comes the payload of that case, if it has one.
+///
+/// It also converts them to and from a client's types. The two arms after `from` take the client's
+/// other values and types, and `via` names the function that converts a payload.
 macro_rules! define_values {
     (
         $(#[$($attribute:tt)*])* enum DataType { .., $($other:tt)* }
-        $($name:tt => $case:ident($payload:ty)),* ; $($raw:ty)?
+        from $client:ident if $feature:tt { $value:pat => $to_value:expr, $kind:pat => $to_kind:expr }
+        $($name:tt => $case:ident($payload:ty) $(via $via:path)?),* ; $($raw:ty)?
     ) => {
         $(#[$($attribute)*])*
         pub(in crate::host) enum DataType {
@@ -30,17 +33,40 @@ macro_rules! define_values {
 
         #[derive(ComponentType, Lift)]
         #[component(variant)]
+        #[cfg_attr(not(feature = $feature), allow(dead_code, reason = "other clients lack cases"))]
         pub(in crate::host) enum Parameter {
             $(#[component(name = $name)] $case($payload),)*
             #[component(name = "db-null")]
             Null,
         }
 
-        impl From<Parameter> for Value {
+        #[cfg(feature = $feature)]
+        impl From<Parameter> for $client::Value {
             fn from(parameter: Parameter) -> Self {
                 match parameter {
-                    $(Parameter::$case(value) => Self::$case(value),)*
+                    $(Parameter::$case(value) => Self::$case($($via)?(value)),)*
                     Parameter::Null => Self::Null,
+                }
+            }
+        }
+
+        #[cfg(feature = $feature)]
+        impl From<$client::Value> for Value {
+            fn from(value: $client::Value) -> Self {
+                match value {
+                    $($client::Value::$case(value) => Self::$case($($via)?(value)),)*
+                    $client::Value::Null => Self::Null,
+                    $value => $to_value,
+                }
+            }
+        }
+
+        #[cfg(feature = $feature)]
+        impl From<$client::DataType> for DataType {
+            fn from(kind: $client::DataType) -> Self {
+                match kind {
+                    $($client::DataType::$case => Self::$case,)*
+                    $kind => $to_kind,
                 }
             }
         }
@@ -56,6 +82,7 @@ define_values! {
     #[repr(u8)]
     #[allow(dead_code, reason = "a server does not have every type, but the interface does")]
     enum DataType { .., Other }
+    from skep_mysql if "mysql" { _ => Value::Unsupported, _ => DataType::Other }
 
     "boolean" => Boolean(bool),
     "int8" => Int8(i8),
@@ -114,24 +141,32 @@ pub(in crate::host) enum LegacyError {
     Other(String),
 }
 
-impl From<Error> for LegacyError {
-    fn from(error: Error) -> Self {
+impl<A, B: From<A>> From<sql::Column<A>> for Column<B> {
+    fn from(column: sql::Column<A>) -> Self {
+        Self { name: column.name, data_type: column.data_type.into() }
+    }
+}
+
+impl From<sql::Error> for Error {
+    fn from(error: sql::Error) -> Self {
         match error {
-            Error::ConnectionFailed(text) => Self::ConnectionFailed(text),
-            Error::BadParameter(text) => Self::BadParameter(text),
-            Error::QueryFailed(text) => Self::QueryFailed(text),
-            Error::ValueConversionFailed(text) => Self::ValueConversionFailed(text),
-            Error::Other(text) => Self::Other(text),
+            sql::Error::ConnectionFailed(text) => Self::ConnectionFailed(text),
+            sql::Error::BadParameter(text) => Self::BadParameter(text),
+            sql::Error::QueryFailed(text) => Self::QueryFailed(text),
+            sql::Error::ValueConversionFailed(text) => Self::ValueConversionFailed(text),
+            sql::Error::Other(text) => Self::Other(text),
         }
     }
 }
 
-/// The cases are those of Spin's MySQL interface.
-impl From<outbound::Error> for Error {
-    fn from(error: outbound::Error) -> Self {
+impl From<sql::Error> for LegacyError {
+    fn from(error: sql::Error) -> Self {
         match error {
-            outbound::Error::TooLarge(text) => Self::Other(text),
-            error => Self::QueryFailed(error.to_string()),
+            sql::Error::ConnectionFailed(text) => Self::ConnectionFailed(text),
+            sql::Error::BadParameter(text) => Self::BadParameter(text),
+            sql::Error::QueryFailed(text) => Self::QueryFailed(text),
+            sql::Error::ValueConversionFailed(text) => Self::ValueConversionFailed(text),
+            sql::Error::Other(text) => Self::Other(text),
         }
     }
 }

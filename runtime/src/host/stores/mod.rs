@@ -1,13 +1,11 @@
-//! Key-value stores and SQLite databases.
+//! Key-value stores and SQLite databases, behind the traits of [`skep_storage::Stores`].
 //!
 //! | module | job |
 //! |---|---|
 //! | `spin_key_value`, `wasi_key_value`, `sqlite`, `unversioned` | the calls that a guest imports |
-//! | `backend` | the traits that those calls use, and that the worker implements |
-//! | `redis` | serves the stores that are in Redis, in place of the backend |
+//! | `redis` | serves the stores that are in Redis, in place of the node's |
 //! | `proxy`, `protocol`, `server` | carry the traits' calls from a confined process to the daemon |
 
-pub(crate) mod backend;
 pub(super) mod protocol;
 pub(super) mod proxy;
 pub(super) mod redis;

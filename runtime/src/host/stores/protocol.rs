@@ -1,9 +1,9 @@
 //! The calls that a proxy sends to the daemon's server.
 
 use serde::{Deserialize, Serialize};
+use skep_storage::{SqlRows, SqlValue};
 
 use crate::os::channel::{Blob, bounded};
-use crate::{SqlRows, SqlValue};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Call {

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
+use skep_storage::{
+    KeyPage, KeyValueStore, SqlConnection, SqlRows, SqlValue, StoreError, StoreResult, Stores,
+};
 
 use super::protocol::{Call, Executed, KeyValueCall};
 use crate::host::backends::{BackendCall, Daemon};
 use crate::os::channel::{Blob, Stream};
-use crate::{
-    KeyPage, KeyValueStore, SqlConnection, SqlRows, SqlValue, StoreError, StoreResult, Stores,
-};
 
 /// The stores of one task.
 pub(crate) struct Proxy {

@@ -9,12 +9,14 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use redis::{Cmd, FromRedisValue};
 use skep_api::{Bytes, CollectMap, RedisServer, StoreSpec};
+use skep_outbound::{Dialer, Endpoint, Error, Pool, PoolKey};
+use skep_redis::{Address, Connection, command};
+use skep_storage::{KeyPage, KeyValueStore, SqlConnection, StoreError, StoreResult, Stores};
 use zeroize::Zeroizing;
 
-use crate::host::outbound::{Dialer, Endpoint, Error, Pool, PoolKey};
-use crate::host::redis::{Address, Connection, command};
+use crate::FileData;
+use crate::host::outbound::TaskDialer;
 use crate::host::task::Task;
-use crate::{FileData, KeyPage, KeyValueStore, SqlConnection, StoreError, StoreResult, Stores};
 
 /// One task's connections to a server; more calls wait.
 const CONNECTIONS_MAX: usize = 8;
@@ -87,7 +89,7 @@ impl RedisStore {
         };
         let key = address.pool_key("store");
         let address = Arc::new(address);
-        Self { address, key, dialer: Dialer::for_host(task), pool: task.pool.clone() }
+        Self { address, key, dialer: TaskDialer::for_host(task), pool: task.pool.clone() }
     }
 
     async fn query<T: FromRedisValue>(&self, command: Cmd) -> StoreResult<T> {

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use skep_storage::{SqlConnection, SqlValue, StoreError, StoreResult, Stores};
 
 use super::protocol::{Call, Executed, KeyValueCall};
 use crate::os::channel::Stream;
-use crate::{SqlConnection, SqlValue, StoreError, StoreResult, Stores};
 
 /// The stores of one start of a task.
 pub(crate) struct Server {

@@ -1,14 +1,14 @@
 //! Spin's key-value interface, on the same stores as `wasi:keyvalue`.
 
+use skep_runtime_base::Charge;
+use skep_storage::StoreError;
 use wasmtime::Result;
 use wasmtime::component::{ComponentType, Lift, Lower, Resource};
 
 use super::wasi_key_value::{Bucket, bucket, on, open};
-use crate::StoreError;
 use crate::host::define::{Blocking, Call, Convention, charge, into_resource};
 use crate::host::state::State;
 use crate::host::{Definitions, Interface};
-use crate::limits::memory::Charge;
 
 pub(in crate::host) const INTERFACES: &[Interface] = &[
     ("fermyon:spin/key-value@2.0.0", version_2),

@@ -3,13 +3,13 @@
 use std::future::ready;
 use std::sync::Arc;
 
+use skep_storage::{SqlConnection, SqlValue, StoreError, StoreResult};
 use wasmtime::Result;
 use wasmtime::component::{ComponentType, Lift, Lower, Resource};
 
 use crate::host::define::{Blocking, Call, Convention, call, charge, into_resource, resource};
 use crate::host::state::State;
 use crate::host::{Definitions, Interface};
-use crate::{SqlConnection, SqlValue, StoreError, StoreResult};
 
 pub(in crate::host) const INTERFACES: &[Interface] = &[
     ("fermyon:spin/sqlite@2.0.0", blocking),

@@ -5,13 +5,13 @@
 
 use std::future::ready;
 
+use skep_storage::StoreError;
 use wasmtime::Result;
 use wasmtime::component::{ComponentType, Lower, Resource};
 
 use super::spin_key_value::all_keys;
 use super::sqlite::{self, Connection};
 use super::wasi_key_value::{self, Bucket, on};
-use crate::StoreError;
 use crate::host::define::{Blocking, Call, Convention, call, charge, into_resource};
 use crate::host::state::{HasState, State};
 use crate::host::{Definitions, Interface};

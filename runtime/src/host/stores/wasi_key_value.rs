@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use skep_runtime_base::Charge;
+use skep_storage::{KeyValueStore, StoreError, StoreResult};
 use wasmtime::component::{ComponentType, Lower, Resource};
 use wasmtime::{Result, StoreContextMut};
 
@@ -10,8 +12,6 @@ use crate::host::define::{Blocking, Call, Convention, call, charge, into_resourc
 use crate::host::state::{HasState, State, StoreData};
 use crate::host::task::Task;
 use crate::host::{Definitions, Interface};
-use crate::limits::memory::Charge;
-use crate::{KeyValueStore, StoreError, StoreResult};
 
 pub(in crate::host) const INTERFACES: &[Interface] = &[
     ("wasi:keyvalue/store@0.2.0-draft", store_draft),

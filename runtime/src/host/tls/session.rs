@@ -5,13 +5,13 @@ use std::io::{Read, Write};
 use std::sync::Arc;
 
 use rustls::{ClientConnection, ProtocolVersion};
+use skep_runtime_base::Charge;
 use wasmtime::component::{ComponentType, Lower};
 
 use super::ciphers;
 use super::failure::{Failure, Kind, check_size};
 use super::settings::{Prepared, Settings, Surroundings, Version};
 use super::verifier::Verifier;
-use crate::limits::memory::Charge;
 
 /// The input of one call, which cannot be interrupted.
 pub(super) const INPUT_BYTES_MAX: usize = 256 << 10;

@@ -10,6 +10,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
+use skep_runtime_base::{Charge, MemoryBudget};
 use wasmtime::component::{ComponentType, Lift, Lower};
 
 use super::chain::{CertificateSet, is_self_signed};
@@ -19,7 +20,6 @@ use super::{certificate, ciphers, signatures};
 use crate::host::outbound::Destinations;
 use crate::host::outbound::tls::{machine_roots, parse_roots};
 use crate::host::task::Task;
-use crate::limits::memory::{Charge, MemoryBudget};
 
 /// Four times a bundle of all public authorities.
 const AUTHORITIES_BYTES_MAX: usize = 1 << 20;

@@ -4,6 +4,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use skep_runtime_base::Charge;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsConnector;
 use wasmtime::component::{Linker, Resource};
@@ -17,7 +18,6 @@ use super::session::SESSION_BYTES;
 use super::settings::{NAME_BYTES_MAX, Prepared, Settings, Surroundings};
 use crate::host::state::{HasState, StoreData};
 use crate::host::task::Task;
-use crate::limits::memory::Charge;
 
 /// The unsent ciphertext of rustls, and one write and one read of wasmtime's, of 64 KiB each.
 const STREAM_BYTES: usize = 192 << 10;

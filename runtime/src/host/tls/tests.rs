@@ -14,6 +14,7 @@ use rustls::pki_types::{SignatureVerificationAlgorithm, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ServerConfig, ServerConnection};
 use skep_api::Bytes;
+use skep_runtime_base::MemoryBudget;
 
 use super::certificate::parse;
 use super::chain::{self, CertificateSet};
@@ -23,7 +24,6 @@ use super::session::{INPUT_BYTES_MAX, Phase, SESSION_BYTES, Session};
 use super::settings::{Identity, NameCheck, Settings, Surroundings, Verification, Version};
 use super::verifier::{Authorities, Verifier};
 use crate::host::outbound::Destinations;
-use crate::limits::memory::MemoryBudget;
 
 const NAME: &str = "db.example.test";
 

@@ -7,11 +7,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use skep_runtime_base::{Charge, MemoryBudget, Refusal, Scope, Slot};
 use wasmtime::ResourceLimiter;
 
-use super::{Charge, INSTANCE_COST, MemoryBudget, Refusal, Scope};
+use super::INSTANCE_COST;
 use crate::limits::instance::{GUEST_STACK_MAX, NESTED_STACKS_MAX};
-use crate::limits::slots::Slot;
 
 /// What one element of a table takes on the host, including its vector's spare capacity.
 const TABLE_ELEMENT_SIZE: u64 = 16;
@@ -68,7 +68,7 @@ impl MemoryMeter {
 
     /// Counts a part of its memory only against the node's limit. The error must end the instance.
     pub(crate) fn move_to_node(&mut self, size: u64) -> wasmtime::Result<()> {
-        let _never_refused = self.guest.resize(self.guest.size.saturating_sub(size));
+        let _never_refused = self.guest.resize(self.guest.size().saturating_sub(size));
         let charged = self.overhead.grow(size);
         wasmtime::ensure!(self.note(charged), "another task has taken its memory");
         Ok(())
@@ -76,7 +76,7 @@ impl MemoryMeter {
 
     /// The size of its memories and tables, and [`INSTANCE_COST`].
     pub(crate) fn size(&self) -> u64 {
-        self.guest.size
+        self.guest.size()
     }
 
     /// The limit that this instance ran into.
@@ -106,14 +106,16 @@ impl MemoryMeter {
 
     fn grow(&mut self, size: u64, desired: usize, maximum: Option<usize>) -> bool {
         // A growth that also exceeds the task's limit goes on to be refused, and reported, as that.
-        if maximum.is_some_and(|maximum| desired > maximum) && size <= self.guest.budget.limit.0 {
+        if maximum.is_some_and(|maximum| desired > maximum)
+            && size <= self.guest.budget().own_limit().0
+        {
             return false;
         }
         let mut charged = self.guest.grow(size);
-        while charged.is_err() && self.reclaims && self.guest.budget.reclaim() {
+        while charged.is_err() && self.reclaims && self.guest.budget().reclaim() {
             charged = self.guest.grow(size);
         }
-        if let Some((_, flag)) = self.alarm.take_if(|(size, _)| self.guest.size > *size) {
+        if let Some((_, flag)) = self.alarm.take_if(|(size, _)| self.guest.size() > *size) {
             flag.store(true, Ordering::Relaxed);
         }
         self.note(charged)
@@ -133,12 +135,9 @@ impl ResourceLimiter for MemoryMeter {
         maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
         // Creating a memory looks like growing an empty one, so one that starts empty takes two slots.
-        let slot = match (current == 0).then(|| self.guest.budget.memories.try_acquire()) {
-            Some(None) => {
-                let (_, total) = self.guest.budget.node.memories.usage();
-                return Ok(self.note(Err(Refusal::Memories(total))));
-            }
-            slot => slot.flatten(),
+        let slot = match (current == 0).then(|| self.guest.budget().acquire_memory()).transpose() {
+            Ok(slot) => slot,
+            Err(refusal) => return Ok(self.note(Err(refusal))),
         };
         if slot.is_some() {
             let stacks = self.memories.len().min(NESTED_STACKS_MAX - 1) as u64;
@@ -164,7 +163,7 @@ impl ResourceLimiter for MemoryMeter {
 
     fn instances(&self) -> usize {
         // Instantiation must fail if there was no room for `INSTANCE_COST`.
-        if self.guest.size == 0 { 0 } else { CORE_ITEMS_MAX }
+        if self.guest.size() == 0 { 0 } else { CORE_ITEMS_MAX }
     }
 
     fn tables(&self) -> usize {
@@ -186,7 +185,7 @@ mod tests {
 
     #[test]
     fn stacks_count_against_the_node_but_not_against_the_task() {
-        let node = crate::limits::memory::NodeMemory::with_limit(Bytes::mib(2));
+        let node = skep_runtime_base::NodeMemory::with_limit(Bytes::mib(2));
         let budget = node.budget(Bytes(2 * COST), Bytes(0), || ());
         let [mut first, mut second] = [(); 2].map(|()| MemoryMeter::new(budget.clone()));
         assert_eq!(first.charge_overhead(1 << 20), Ok(()));
@@ -263,8 +262,7 @@ mod tests {
 
     #[test]
     fn each_further_memory_costs_the_node_a_stack() {
-        let node =
-            crate::limits::memory::NodeMemory::with_limit(Bytes(COST + 2 * GUEST_STACK_MAX + 3));
+        let node = skep_runtime_base::NodeMemory::with_limit(Bytes(COST + 2 * GUEST_STACK_MAX + 3));
         let mut meter = MemoryMeter::new(node.budget(Bytes::mib(1), Bytes(0), || ()));
         let created = (0..9).take_while(|_| meter.memory_growing(0, 1, None).unwrap());
         assert_eq!(created.count(), 3);

@@ -1,27 +1,17 @@
-//! Memory accounting, for each task and for the node.
-//!
-//! A task's limit covers the linear memories, GC heaps and tables of its instances, and what the host
-//! keeps for them. Growth past the limit is refused, as `malloc` may be, so a guest can recover.
-//!
-//! When the node's memory runs out, the task furthest above its reservation loses: its growth is
-//! refused, or it is evicted if another task is the one growing.
+//! Charges instances to their task's memory budget, and explains a refusal.
 
 mod handles;
-mod ledger;
 mod meter;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
-use parking_lot::Mutex;
 use skep_api::Bytes;
+use skep_runtime_base::Refusal;
 
 pub(crate) use self::handles::handle_bytes;
-use self::ledger::{AccountId, Ledger, Scope};
 pub(crate) use self::meter::MemoryMeter;
 use crate::Outcome;
 use crate::limits::outcome::spaced;
-use crate::limits::slots::{SlotPool, SlotShare};
 
 /// The limit of a task that states none. Without a limit, one guest could use the whole machine.
 pub const MEMORY_DEFAULT: Bytes = Bytes::mib(256);
@@ -31,48 +21,6 @@ pub const INSTANCE_COST: Bytes = Bytes::kib(128);
 
 /// In a tenant's process, the memory quota of the tenant.
 static TENANT_QUOTA: AtomicU64 = AtomicU64::new(u64::MAX);
-
-/// Stops a task at once.
-type Evict = Box<dyn FnOnce() + Send>;
-/// Gives up one idle instance of a task. Returns whether there was one.
-type Reclaim = Box<dyn Fn() -> bool + Send + Sync>;
-
-/// The memory of all tasks together.
-pub(crate) struct NodeMemory {
-    limit: Bytes,
-    ledger: Mutex<Ledger<Evict>>,
-    /// One slot for each linear memory that the process can map.
-    memories: Arc<SlotPool>,
-}
-
-/// The memory of one task.
-pub(crate) struct MemoryBudget {
-    node: Arc<NodeMemory>,
-    account: AccountId,
-    limit: Bytes,
-    memories: Arc<SlotShare>,
-    reclaim: OnceLock<Reclaim>,
-    /// Set for a child: the budget of its task.
-    parent: Option<Arc<Self>>,
-}
-
-/// Memory that is charged to a task until this is dropped.
-pub(crate) struct Charge {
-    budget: Arc<MemoryBudget>,
-    scope: Scope,
-    size: u64,
-}
-
-/// The limit that an allocation would exceed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refusal {
-    /// The task's own.
-    Task(Bytes),
-    /// That of all tasks together.
-    All(Bytes),
-    /// The task's share of the node's address space and mappings, which hold this many memories.
-    Memories(usize),
-}
 
 impl From<Refusal> for Outcome {
     fn from(refusal: Refusal) -> Self {
@@ -96,170 +44,4 @@ impl From<Refusal> for Outcome {
 /// Names the tenant's quota as the reason when this process runs out of guest memory.
 pub(crate) fn set_tenant_quota(quota: Bytes) {
     TENANT_QUOTA.store(quota.0, Ordering::Relaxed);
-}
-
-impl NodeMemory {
-    pub(crate) fn new(limit: Bytes, memories: Arc<SlotPool>) -> Arc<Self> {
-        Arc::new(Self { limit, ledger: Mutex::new(Ledger::new(limit.0)), memories })
-    }
-
-    /// The budget of a new task. `evict` must stop the task without waiting.
-    pub(crate) fn budget(
-        self: &Arc<Self>,
-        limit: Bytes,
-        reserved: Bytes,
-        evict: impl FnOnce() + Send + 'static,
-    ) -> Arc<MemoryBudget> {
-        let account = self.ledger.lock().open(limit.0, reserved.0, Box::new(evict));
-        Arc::new(MemoryBudget {
-            node: self.clone(),
-            account,
-            limit,
-            memories: self.memories.share(),
-            reclaim: OnceLock::new(),
-            parent: None,
-        })
-    }
-
-    /// The memory that tasks hold, and may hold.
-    pub(crate) fn usage(&self) -> (Bytes, Bytes) {
-        (Bytes(self.ledger.lock().used()), self.limit)
-    }
-}
-
-impl MemoryBudget {
-    /// The budget of a new child of this task. `evict` must stop the child without waiting.
-    pub(crate) fn child(
-        self: &Arc<Self>,
-        is_check: bool,
-        evict: impl FnOnce() + Send + 'static,
-    ) -> Arc<Self> {
-        let task = self.parent.as_ref().unwrap_or(self);
-        Arc::new(Self {
-            node: task.node.clone(),
-            account: task.node.ledger.lock().open_child(self.account, is_check, Box::new(evict)),
-            limit: task.limit,
-            memories: task.memories.clone(),
-            reclaim: OnceLock::new(),
-            parent: Some(task.clone()),
-        })
-    }
-
-    /// Charges memory against the task's limit and the node's.
-    pub(crate) fn charge(self: &Arc<Self>, size: u64) -> Result<Charge, Refusal> {
-        let mut charge = self.empty_charge(Scope::Task);
-        charge.resize(size).map(|()| charge)
-    }
-
-    /// Charges memory that has a per-task bound of its own, such as a tmpfs. It counts against
-    /// the node's limit and the task's reservation, but not against the task's limit.
-    pub(crate) fn charge_node(self: &Arc<Self>, size: u64) -> Result<Charge, Refusal> {
-        let mut charge = self.empty_charge(Scope::Node);
-        charge.resize(size).map(|()| charge)
-    }
-
-    /// The same for memory that the task can do without. It leaves an eighth of the node's free.
-    pub(crate) fn charge_spare(self: &Arc<Self>, size: u64) -> Option<Charge> {
-        let (used, limit) = self.node.usage();
-        (used.0.saturating_add(size) <= limit.0 - limit.0 / 8)
-            .then(|| self.charge_node(size).ok())?
-    }
-
-    /// Lets any other task evict what this one still holds after its end.
-    pub(crate) fn end_reservation(&self) {
-        self.node.ledger.lock().end_reservation(self.account);
-    }
-
-    /// Has `reclaim` called, for as long as it frees something, before an instance's growth is
-    /// refused. It runs on the guest's stack.
-    pub(crate) fn reclaim_with(&self, reclaim: impl Fn() -> bool + Send + Sync + 'static) {
-        self.reclaim.get_or_init(|| Box::new(reclaim));
-    }
-
-    fn reclaim(&self) -> bool {
-        self.reclaim.get().is_some_and(|reclaim| reclaim())
-    }
-
-    fn empty_charge(self: &Arc<Self>, scope: Scope) -> Charge {
-        Charge { budget: self.clone(), scope, size: 0 }
-    }
-
-    /// How much the task may hold, if other tasks leave that much free.
-    pub(crate) fn limit(&self) -> Bytes {
-        self.limit.min(self.node.limit)
-    }
-
-    /// How much of its limit the task uses.
-    pub(crate) fn used(&self) -> Bytes {
-        Bytes(self.node.ledger.lock().used_by(self.account))
-    }
-
-    /// The same, with what its children use.
-    pub(crate) fn used_with_children(&self) -> Bytes {
-        Bytes(self.node.ledger.lock().family(self.account).limited)
-    }
-
-    /// How much more the task can take without evicting a task, and the limit that it would then reach.
-    pub(crate) fn free(&self) -> (u64, Refusal) {
-        let (of_task, of_node) = self.node.ledger.lock().free(self.account);
-        match of_node {
-            of_node if of_node < of_task => (of_node, Refusal::All(self.node.limit)),
-            _ => (of_task, Refusal::Task(self.limit)),
-        }
-    }
-
-    /// The outcome of the task, if it was evicted.
-    pub(crate) fn eviction(&self) -> Option<Outcome> {
-        let is_evicted = self.node.ledger.lock().is_evicted(self.account);
-        is_evicted.then(|| Refusal::All(self.node.limit).into())
-    }
-}
-
-impl Drop for MemoryBudget {
-    fn drop(&mut self) {
-        let evict = self.node.ledger.lock().close(self.account);
-        // Outside the lock: the callback owns parts of the task.
-        drop(evict);
-    }
-}
-
-impl Charge {
-    pub(crate) fn grow(&mut self, size: u64) -> Result<(), Refusal> {
-        self.resize(self.size.saturating_add(size))
-    }
-
-    /// Changes the size. Shrinking always succeeds.
-    pub(crate) fn resize(&mut self, size: u64) -> Result<(), Refusal> {
-        let MemoryBudget { node, account, .. } = &*self.budget;
-        if size > self.size {
-            let victims = node.ledger.lock().take(*account, self.scope, size - self.size)?;
-            victims.into_iter().for_each(|evict| evict());
-        } else if size < self.size {
-            node.ledger.lock().release(*account, self.scope, self.size - size);
-        }
-        self.size = size;
-        Ok(())
-    }
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        let _never_refused = self.resize(0);
-    }
-}
-
-#[cfg(test)]
-impl NodeMemory {
-    /// A node that can map any number of memories.
-    pub(crate) fn with_limit(limit: Bytes) -> Arc<Self> {
-        Self::new(limit, SlotPool::new(usize::MAX, 0))
-    }
-}
-
-#[cfg(test)]
-impl MemoryBudget {
-    /// The budget of a task that has a node to itself.
-    pub(crate) fn standalone(limit: Bytes) -> Arc<Self> {
-        NodeMemory::with_limit(Bytes(u64::MAX)).budget(limit, Bytes(0), || ())
-    }
 }

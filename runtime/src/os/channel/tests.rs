@@ -1,8 +1,8 @@
 use proptest::prelude::*;
+use skep_runtime_base::Pipe;
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::Pipe;
 use crate::confined::protocol::ToDaemon;
 use crate::confined::relay;
 

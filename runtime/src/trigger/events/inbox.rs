@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use skep_api::TriggerGrant;
+use skep_runtime_base::Charge;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -18,7 +19,6 @@ use tokio::time::{Instant, sleep_until};
 use super::backlog::Backlog;
 use super::instance::{Event, Target};
 use super::invoker::Invoker;
-use crate::limits::memory::Charge;
 
 /// One message, and also all inboxes of one kind together, may take this part of a task's memory.
 const MEMORY_DIVISOR: u64 = 4;

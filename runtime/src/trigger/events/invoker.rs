@@ -8,6 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use skep_api::{CronOutcome, CronTrigger, Durations, TriggerGrant, TriggerKind, format_duration};
 use skep_executor::PANICKED;
+use skep_runtime_base::SlotShare;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
@@ -16,7 +17,6 @@ use super::instance::{Event, Instance, Target};
 use super::warnings::{self, Warnings};
 use crate::host::engine::Engines;
 use crate::host::task::Task;
-use crate::limits::slots::SlotShare;
 use crate::{Outcome, OutputStream, RequestCounts};
 
 /// A message's handler is logged if it takes longer than this, as a slow request is.

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use redis::{Value, cmd};
 use skep_api::{App, EventSource, excerpt};
+use skep_outbound::{Error, Pooled};
+use skep_redis::{Address, Connection};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::inbox::{Backoff, Inbox, Subscription};
@@ -14,8 +16,7 @@ use super::instance::Event;
 use super::invoker::Invoker;
 use super::roster::{Heard, Roster};
 use super::{Configured, Source};
-use crate::host::outbound::{Dialer, Error, Pooled};
-use crate::host::redis::{Address, Connection};
+use crate::host::outbound::TaskDialer;
 use crate::host::scope::expand;
 
 /// The time between two calls of the roster, or two pings where there is no roster.
@@ -114,7 +115,7 @@ impl Source for Subscriber {
 
 impl Subscriber {
     async fn open(&self) -> Result<Link<'_>, Error> {
-        let dialer = Dialer::for_host(&self.subscription.invoker.task);
+        let dialer = TaskDialer::for_host(&self.subscription.invoker.task);
         let announcer = match self.roster_channel {
             Some(_) => Some(Connection::open(&dialer, &self.address).await?),
             None => None,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use skep_executor::Abort;
+use skep_runtime_base::Slot;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::delivery::{Delivery, FailureFlag, Phase};
@@ -10,7 +11,6 @@ use super::handler::{BoxedRequest, GuestResult, Lane};
 use super::request_log::RequestName;
 #[cfg(feature = "wasi-0-3")]
 use super::shared::SharedComponent;
-use crate::limits::slots::Slot;
 
 /// A request on its way to an instance.
 pub(super) struct Call {

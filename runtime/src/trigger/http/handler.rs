@@ -18,6 +18,7 @@ use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
 use skep_api::{Durations, RequestOutcomes};
 use skep_executor::{Executor, JobHandle, PANICKED, contain_async};
+use skep_runtime_base::{Slot, SlotShare};
 use tokio::sync::{Semaphore, oneshot};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -43,7 +44,6 @@ use crate::host::engine::Engines;
 use crate::host::http::{AppHandler, frame_by_status};
 use crate::host::lifecycle::StopSignals;
 use crate::host::task::Task;
-use crate::limits::slots::{Slot, SlotShare};
 use crate::trigger::Running;
 use crate::{Answered, Outcome, RequestCounts};
 
@@ -111,7 +111,7 @@ pub(crate) struct Handler {
     failed: AtomicU64,
     refused: AtomicU64,
     took: Durations,
-    outcomes: crate::RequestCounter,
+    outcomes: skep_runtime_base::RequestCounter,
 }
 
 #[skep_async_impl::async_impl]
@@ -139,7 +139,7 @@ impl Running for Handler {
         self.outcomes.outcomes()
     }
 
-    fn request_counter(&self) -> Option<&crate::RequestCounter> {
+    fn request_counter(&self) -> Option<&skep_runtime_base::RequestCounter> {
         Some(&self.outcomes)
     }
 

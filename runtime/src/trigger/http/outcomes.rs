@@ -3,9 +3,9 @@
 use std::time::Instant;
 
 use http::StatusCode;
+use skep_runtime_base::{RequestCounter, WAIT_MAX};
 
 use super::request_log::RequestName;
-use crate::host::network::requests::{RequestCounter, WAIT_MAX};
 
 /// Counts a request when it is dropped, which also covers a client that gives up.
 pub(super) struct OpenRequest<'a> {

@@ -6,8 +6,8 @@ use std::time::Instant;
 use http::uri::PathAndQuery;
 use http::{Method, Request, StatusCode};
 use skep_api::excerpt;
+use skep_runtime_base::WAIT_MAX;
 
-use crate::host::network::requests::WAIT_MAX;
 use crate::{Output, OutputStream};
 
 /// A request's method and path. The query is not shown, because it often holds credentials.

@@ -18,7 +18,8 @@ use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use skep_api::{ServerAddress, Upstream, excerpt};
 use skep_http::{ServerBuilder, Service, Upgrades, handshake, response_body};
-use skep_runtime::{HttpBody, HttpError, Pipe, ServerConnector};
+use skep_runtime::{HttpBody, HttpError, ServerConnector};
+use skep_runtime_base::Pipe;
 use skep_wire::pb;
 use tokio::time::{Instant, timeout};
 

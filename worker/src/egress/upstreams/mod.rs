@@ -19,9 +19,10 @@ use skep_api::{
     Destination, Grant, GrantExtension, Id, SecretBytes, Task, TaskState, UpstreamGrant,
 };
 use skep_runtime::{
-    Connection, Inbox, Listener, Network, NetworkError, Output, OutputStream, Pipe, Plan, Server,
+    Connection, Inbox, Listener, Network, NetworkError, Output, OutputStream, Plan, Server,
     ServerConnector, upstream_addresses,
 };
+use skep_runtime_base::Pipe;
 use skep_worker_core::WantedSet;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;

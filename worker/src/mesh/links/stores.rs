@@ -9,14 +9,17 @@ use super::{Links, RESPONSE_TIMEOUT};
 use crate::mesh::message;
 use crate::tasks::engine::Stream;
 
+type StoreStream = Box<dyn skep_store::Stream>;
+
 #[skep_async_impl::async_impl]
 impl Mesh for Links {
-    async fn open_store(&self, node: Id<Node>, id: Id<StoreRecord>) -> Option<Box<dyn Stream>> {
-        self.open_stream(node, &message::store_bytes(id)).await
+    async fn open_store(&self, node: Id<Node>, id: Id<StoreRecord>) -> Option<StoreStream> {
+        Some(Box::new(self.open_stream(node, &message::store_bytes(id)).await?) as StoreStream)
     }
 
-    async fn open_replicas(&self, node: Id<Node>, hello: &[u8]) -> Option<Box<dyn Stream>> {
-        self.open_stream(node, &[&message::replicas_bytes()[..], hello].concat()).await
+    async fn open_replicas(&self, node: Id<Node>, hello: &[u8]) -> Option<StoreStream> {
+        let first = [&message::replicas_bytes()[..], hello].concat();
+        Some(Box::new(self.open_stream(node, &first).await?) as StoreStream)
     }
 }
 

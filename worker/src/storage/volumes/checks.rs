@@ -158,7 +158,7 @@ mod tests {
         assert_eq!(size_of(data.clone()), [5 * BLOCK_BYTES, 5]);
         (0..10).for_each(|it| fs::write(data.join(it.to_string()), "1").unwrap());
         assert_eq!(size_of(data), [15 * BLOCK_BYTES, 15], "each small file takes a block");
-        let full = Volumes::open(root.path(), skep_runtime::DiskReserve::Bytes(Bytes(u64::MAX)));
+        let full = Volumes::open(root.path(), skep_storage::DiskReserve::Bytes(Bytes(u64::MAX)));
         let (full, mut job) = (full.unwrap(), pb::VolumeCheckJob::default());
         for (node, bytes, fits) in
             [(&volumes, 300, true), (&volumes, 1 << 60, false), (&full, 0, false)]

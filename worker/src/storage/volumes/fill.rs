@@ -18,7 +18,7 @@ use std::{fs, io};
 use cap_std::ambient_authority;
 use cap_std::fs::Dir;
 use skep_api::{DirGrant, DirSource, Error, ErrorKind, Id, Task};
-use skep_runtime::Space;
+use skep_storage::Space;
 use tokio::runtime::Handle;
 
 use super::{DATA, Metadata, State, Volumes, anonymous_name, remove_all, write_metadata};

@@ -12,14 +12,15 @@ use std::{fs, io};
 use cap_std::fs::Dir;
 use sha2::{Digest, Sha256};
 use skep_api::{Bytes, Id, Service, Task, TenantStorage};
-use skep_runtime::{Space, WritableLayer};
+use skep_runtime::WritableLayer;
+use skep_storage::{KEPT_LAYER_PREFIX, LAYER_PREFIX, Space, TENANT_LAYERS_PREFIX};
 use tokio::runtime::Handle;
 
 use super::kept::Keeper;
 use super::{Volumes, remove_all};
 
 /// It begins with [`MAKING`](super::MAKING).
-const PREFIX: &str = WritableLayer::PREFIX;
+const PREFIX: &str = LAYER_PREFIX;
 
 /// The kept layers by their paths, each with the handle that its present tasks share.
 pub(super) type KeptLayers = BTreeMap<PathBuf, (Keeper, Weak<WritableLayer>)>;
@@ -58,7 +59,7 @@ impl Volumes {
             }
         };
         let name = match &keeper {
-            Some(keeper) => format!("{}{}", WritableLayer::KEPT_PREFIX, keeper.0),
+            Some(keeper) => format!("{KEPT_LAYER_PREFIX}{}", keeper.0),
             // The layer of the previous run may not be deleted yet.
             None => format!("{PREFIX}-{task}-{}", crate::clock::now().as_nanos()),
         };
@@ -101,11 +102,11 @@ impl Volumes {
 pub(super) fn find_kept(parent: &Path) -> io::Result<KeptLayers> {
     let mut found = KeptLayers::new();
     for (name, path) in directories(parent)? {
-        let is_tenants = name.starts_with(WritableLayer::TENANT_PREFIX);
+        let is_tenants = name.starts_with(TENANT_LAYERS_PREFIX);
         let inner = if is_tenants { directories(&path)? } else { vec![(name, path)] };
         for (name, path) in inner {
             let mut cleaned = Ok(());
-            if let Some(keeper) = name.strip_prefix(WritableLayer::KEPT_PREFIX) {
+            if let Some(keeper) = name.strip_prefix(KEPT_LAYER_PREFIX) {
                 cleaned = remove_open_files(&path);
                 found.insert(path.clone(), (Keeper(keeper.to_owned()), Weak::new()));
             } else if is_tenants {
@@ -143,7 +144,7 @@ fn remove_open_files(layer: &Path) -> io::Result<()> {
 /// The parent of a tenant's layers.
 pub(super) fn of_tenant(root: &Path, id: &str) -> PathBuf {
     let digest = skep_api::Digest(Sha256::digest(id).into());
-    root.join(format!("{}{}", WritableLayer::TENANT_PREFIX, digest.hex()))
+    root.join(format!("{TENANT_LAYERS_PREFIX}{}", digest.hex()))
 }
 
 impl Drop for Removal {

@@ -235,7 +235,7 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use skep_api::{Bytes, Id};
-    use skep_runtime::DiskReserve;
+    use skep_storage::DiskReserve;
     use skep_store::Volumes as _;
 
     use super::*;

@@ -23,7 +23,7 @@ use skep_api::{
     Bytes, CollectMap, DirGrant, DirSource, Error, ErrorKind, Id, STACK_LABEL, StorageGrant, Task,
     Tenant, TenantStorage, Tombstone,
 };
-use skep_runtime::Space;
+use skep_storage::Space;
 
 use super::{
     Metadata, State, VolumeError, VolumeInfo, Volumes, anonymous_name, io_error, is_name,
@@ -191,8 +191,9 @@ impl skep_store::Volumes for Volumes {
         named.map(|volume| volume.name).collect()
     }
 
-    fn files(&self, name: &str) -> Result<skep_runtime::FileTree, Error> {
-        Volumes::files(self, name)
+    fn data_space(&self, name: &str) -> Result<Arc<Space>, Error> {
+        let space = self.files(name)?.space();
+        space.map_err(|error| skep_storage::archive::failed("back up", "/", &error))
     }
 
     fn restore(

@@ -23,7 +23,8 @@ use cap_std::fs::Dir;
 use parking_lot::MutexGuard;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use skep_api::{Error, ErrorKind, STACK_LABEL, StorageGrant};
-use skep_runtime::{FileTree, Space};
+use skep_runtime::FileTree;
+use skep_storage::Space;
 use skep_worker_core::PAUSE_GRACE_MAX;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -210,7 +211,7 @@ fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use skep_api::{Bytes, Id};
-    use skep_runtime::DiskReserve;
+    use skep_storage::DiskReserve;
     use skep_store::Volumes as _;
 
     use super::*;
@@ -265,7 +266,7 @@ mod tests {
         fs::remove_file(data.join("saved")).unwrap();
 
         grant.replaces_files = true;
-        let before = volumes.files("v").unwrap();
+        let before = volumes.data_space("v").unwrap();
         for (outcome, reason) in [
             (open(u64::MAX).restore("v", &grant, &mut &tar[..]), "does not fit"),
             (volumes.restore("v", &grant, &mut &tar[..1024]), "truncated"),
@@ -275,14 +276,14 @@ mod tests {
         }
         assert_eq!([names(""), names("v/_data")], ["v", "newer"]);
         assert!(volumes.pauses().borrow().is_empty());
-        assert!(before.is_same_directory(&volumes.files("v").unwrap()));
+        assert!(before.is_same_directory(&volumes.data_space("v").unwrap()));
         volumes.release(Id::from_u128(1));
         let mut fail = || Err(Error::internal(format!("paused: {:?}", *volumes.pauses().borrow())));
         let unsaved = volumes.restore_after("v", &grant, &mut &tar[..], &mut fail).unwrap_err();
         assert_eq!([unsaved.message, names("v/_data")], [r#"paused: ["v"]"#, "newer"]);
         volumes.restore("v", &grant, &mut &tar[..]).unwrap();
         assert_eq!([names(""), names("v/_data")], ["v", "saved"]);
-        assert!(!before.is_same_directory(&volumes.files("v").unwrap()));
+        assert!(!before.is_same_directory(&volumes.data_space("v").unwrap()));
 
         // Only a backup has an entry for the root.
         let mut backup = Vec::<u8>::new();

@@ -17,6 +17,7 @@ use skep_runtime::{
     BlobChange, BlobInfo, BlobKey, BlobResult, BlobStream, BlobWriter, Blobs, Output, OutputStream,
     Plan, copy_blob,
 };
+use skep_storage::BLOB_UPLOADS;
 use skep_worker_core::WantedSet;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -70,7 +71,7 @@ pub(super) fn open(
     let credentials = Credentials::parse(secret.ok_or_else(missing)?.expose())?;
     let location = Location::parse(&option.bucket, &option.endpoint, &option.region)?;
     let objects =
-        Objects::open(&location, &credentials, BlobKey::UPLOADS, client::sender(plan, grant))?;
+        Objects::open(&location, &credentials, BLOB_UPLOADS, client::sender(plan, grant))?;
     let kib = match plan.grant.limits.memory.0 {
         0 => BUFFERED_BYTES_MAX,
         limit => limit.min(BUFFERED_BYTES_MAX),

@@ -18,7 +18,8 @@ use parking_lot::Mutex;
 use skep_api::{
     Assignment, Error, ExternalServer, Id, ServerAddress, Task, WorkloadKind, format_duration,
 };
-use skep_runtime::{Listener, Outcome, OutputStream, Pipe, Plan, PlanExtension, SandboxStats};
+use skep_runtime::{Listener, Outcome, OutputStream, Plan, PlanExtension, SandboxStats};
+use skep_runtime_base::Pipe;
 use skep_worker_core::Usage;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};

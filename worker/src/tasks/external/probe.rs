@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use skep_api::ServerProtocol;
-use skep_runtime::Pipe;
+use skep_runtime_base::Pipe;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
 /// Greetings and errors are far shorter.

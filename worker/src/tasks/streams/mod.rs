@@ -13,9 +13,8 @@ use std::sync::Arc;
 use futures_util::{StreamExt, stream};
 use prost::Message;
 use skep_api::{Error, Id, Task};
-use skep_runtime::{
-    ChildRequest, Console, Outcome, OutputStream, PIPE_BUFFER_MAX, Pipe, PipeWriter,
-};
+use skep_runtime::{ChildRequest, Console, Outcome, OutputStream};
+use skep_runtime_base::{PIPE_BUFFER_MAX, Pipe, PipeWriter};
 use skep_wire::pb;
 use skep_wire::pb::store_broker_client::StoreBrokerClient;
 use skep_wire::pb::store_job_reply::Reply;

@@ -148,7 +148,10 @@ impl<E: Engine> Supervisor<E> {
                 let attached = attachment.as_ref().map(|user| user.console());
                 extension.console = console.as_ref().and_then(|it| it.console(kind)).or(attached);
                 extension.entry_script = in_shell.entry_script;
-                self.parts.stores.grant(task, &plan.output, extension)
+                let declared = extension.grant.stores.keys().cloned().collect();
+                let log = plan::error_log(&plan.output);
+                extension.stores = Some(self.parts.stores.grant(task, declared, log));
+                extension
             });
         match extension.and_then(|extension| ready.start(plan, extension)) {
             Ok(running) => {

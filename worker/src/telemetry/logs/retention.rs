@@ -10,7 +10,7 @@ use std::{fs, io};
 use skep_api::{
     Assignment, CollectMap, Id, LogFiles, LogGrant, OrderBy, Service, Task, TenantGrant, Time,
 };
-use skep_runtime::DiskReserve;
+use skep_storage::DiskReserve;
 use skep_worker_core::{RetainedLog, expired_logs};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;

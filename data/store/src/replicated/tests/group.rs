@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use skep_api::{Bytes, HostedStore, Id, StoreIdentity, StoreTable};
 use skep_replication::{Group, GroupConfig, Stream, Transport};
-use skep_runtime::DiskReserve;
+use skep_storage::DiskReserve;
 use skep_wal::{Snapshot, StoreFile};
 use skep_wire::pb;
 use tempfile::TempDir;

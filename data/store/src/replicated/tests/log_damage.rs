@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rusqlite::Connection;
-use skep_runtime::PageSums;
+use skep_sqlite_limits::PageSums;
 use skep_wal::{Capture, Start, StoreFile, StoreFiles};
 use tempfile::TempDir;
 

@@ -16,7 +16,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rusqlite::ErrorCode;
-use skep_runtime::{SqlMemory, SqlState, StoreError, StoreResult};
+use skep_sqlite_limits::{SqlMemory, SqlState};
+use skep_storage::{StoreError, StoreResult};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use skep_runtime::{SqlMemory, StoreResult};
+use skep_sqlite_limits::SqlMemory;
+use skep_storage::StoreResult;
 use skep_wire::pb;
 
 use super::may_be_script;

@@ -6,7 +6,8 @@ use prost::Message;
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::types::ValueRef;
 use rusqlite::{Batch, Connection, ErrorCode, Row, Statement, StatementStatus, params_from_iter};
-use skep_runtime::{SqlMemory, StoreError, StoreResult};
+use skep_sqlite_limits::SqlMemory;
+use skep_storage::{StoreError, StoreResult};
 use skep_wire::pb;
 use skep_wire::pb::sql_value::Value;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rusqlite::Connection;
 use rusqlite::functions::{Context, FunctionFlags};
-use skep_runtime::SqlState;
+use skep_sqlite_limits::SqlState;
 
 use crate::sqlite::confine::Confinement;
 

@@ -30,7 +30,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use skep_runtime::{SqlDisk, SqlDiskLimits, SqlMemory, StoreError, StoreResult};
+use skep_sqlite_limits::{SqlDisk, SqlDiskLimits, SqlMemory};
+use skep_storage::{StoreError, StoreResult};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 

@@ -5,7 +5,8 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use skep_runtime::{SqlMemory, StoreResult};
+use skep_sqlite_limits::SqlMemory;
+use skep_storage::StoreResult;
 
 use super::connection::GuestConnection;
 use crate::sqlite::database::{Database, close};

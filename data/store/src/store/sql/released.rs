@@ -12,7 +12,7 @@
 
 use std::io;
 
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 use skep_wire::pb;
 
 use super::state::STATE_LOST;

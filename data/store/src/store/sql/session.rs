@@ -10,7 +10,9 @@
 
 use std::sync::{Arc, Weak};
 
-use skep_runtime::{Pipe, SqlMemory, StoreError, StoreResult};
+use skep_runtime_base::Pipe;
+use skep_sqlite_limits::SqlMemory;
+use skep_storage::{StoreError, StoreResult};
 use skep_wire::pb;
 use tokio::sync::OwnedSemaphorePermit;
 

@@ -12,13 +12,14 @@ use std::io::{self, Read};
 use std::time::{Duration, UNIX_EPOCH};
 
 use skep_api::Error;
+use skep_storage::PATH_MAX;
+use skep_storage::archive::{Kind, PathBudget, Stat, failed};
 use tar::{Archive, Entry, EntryType};
 use tokio::runtime::Handle;
 
 use super::journals::Journals;
-use super::location::{Kind, Location, Stat, Zeros};
-use super::{PathBudget, failed, normalize, split};
-use crate::host::files::PATH_MAX;
+use super::location::{Location, Zeros};
+use super::{normalize, split};
 use crate::host::files::tree::{Found, MountSource, Tree};
 
 /// Bytes of headers per entry. The tar crate holds long names and PAX records in memory.

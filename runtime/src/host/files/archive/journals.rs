@@ -3,9 +3,11 @@
 
 use std::io::{self, Read};
 
-use super::location::{Kind, Location};
+use skep_storage::SQLITE_MAGIC;
+use skep_storage::archive::Kind;
+
+use super::location::Location;
 use super::split;
-use crate::host::files::database_locks::MAGIC;
 use crate::host::files::tree::{Found, Tree};
 
 /// SQLite's files beside one database, and their directory.
@@ -32,9 +34,9 @@ impl Journals {
     pub(super) fn remove_for(self, staged: &Location) -> io::Result<()> {
         let mut start = Vec::<u8>::new();
         if staged.stat()?.kind == Kind::File {
-            staged.open()?.take(MAGIC.len() as u64).read_to_end(&mut start)?;
+            staged.open()?.take(SQLITE_MAGIC.len() as u64).read_to_end(&mut start)?;
         }
-        if start == MAGIC { self.remove() } else { Ok(()) }
+        if start == SQLITE_MAGIC { self.remove() } else { Ok(()) }
     }
 
     /// No power loss brings them back afterwards.

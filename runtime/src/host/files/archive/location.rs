@@ -9,6 +9,8 @@ use std::time::SystemTime;
 
 use cap_std::fs::{Dir, DirBuilder, DirBuilderExt, MetadataExt, OpenOptions, OpenOptionsExt};
 use rustix::fs::{AtFlags, OFlags};
+use skep_storage::Space;
+use skep_storage::archive::{Kind, Stat};
 use tokio::runtime::Handle;
 use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorType, OpenFlags, PathFlags};
 
@@ -16,7 +18,6 @@ use crate::host::files::copy::{in_memory, write_memory};
 use crate::host::files::memory::Open;
 use crate::host::files::mounted_file::MountedFile;
 use crate::host::files::overlay::Overlay;
-use crate::host::files::space::Space;
 use crate::host::files::tree::{MountPath, MountSource, Tree};
 
 const COPY_BUFFER_BYTES: usize = 64 << 10;
@@ -45,24 +46,6 @@ pub(super) enum Location {
     },
 }
 
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    Directory,
-    File,
-    Symlink(PathBuf),
-    /// A device, socket or named pipe.
-    Special,
-}
-
-pub(super) struct Stat {
-    pub(super) kind: Kind,
-    pub(super) size: u64,
-    pub(super) mode: u32,
-    pub(super) modified: SystemTime,
-    /// The device and inode of a file that has several names.
-    pub(super) inode: Option<(u64, u64)>,
-}
-
 /// What happens to a new file's blocks of zeros.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Zeros {
@@ -70,20 +53,10 @@ pub(super) enum Zeros {
     Skip,
 }
 
-impl Stat {
-    pub(super) fn directory(modified: SystemTime) -> Self {
-        Self { kind: Kind::Directory, size: 0, mode: 0o755, modified, inode: None }
-    }
-
-    pub(super) fn of_mounted(file: &MountedFile) -> io::Result<Self> {
-        let found = file.space.reopen(OFlags::PATH)?.metadata()?;
-        let mode = found.permissions().mode() & PERMISSION_BITS;
-        Ok(Self { mode, ..Self::file(found.len(), found.modified()?) })
-    }
-
-    pub(super) fn file(size: u64, modified: SystemTime) -> Self {
-        Self { kind: Kind::File, size, mode: 0o644, modified, inode: None }
-    }
+pub(super) fn stat_of_mounted(file: &MountedFile) -> io::Result<Stat> {
+    let found = file.space.reopen(OFlags::PATH)?.metadata()?;
+    let mode = found.permissions().mode() & PERMISSION_BITS;
+    Ok(Stat { mode, ..Stat::file(found.len(), found.modified()?) })
 }
 
 impl Location {

@@ -10,11 +10,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use skep_api::{Error, ErrorKind};
+use skep_storage::PATH_MAX;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::{FileTree, PathStat};
-use crate::host::files::{PATH_MAX, TaskFile};
+use crate::host::files::TaskFile;
 use crate::os::channel::{Frame, Stream};
 
 /// A process that is silent for longer must not keep a thread of the daemon. Its quota may pause it.

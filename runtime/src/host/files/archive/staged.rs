@@ -9,15 +9,16 @@ use std::sync::Arc;
 use cap_std::fs::{MetadataExt, OpenOptions, OpenOptionsExt};
 use rustix::fs::{OFlags, XattrFlags};
 use rustix::io::Errno;
+use skep_storage::BYTES_PER_NAME;
+use skep_storage::archive::{Kind, Stat};
 use tokio::runtime::Handle;
 use wasmtime_wasi::p2::bindings::filesystem::types::OpenFlags;
 
 use super::journals::Journals;
-use super::location::{Kind, Location, Stat, set_mode};
+use super::location::{Location, set_mode};
 use super::stat::LINKS_MAX;
 use crate::host::files::copy::{Opened, in_memory};
 use crate::host::files::tree::{MountPath, Tree};
-use crate::host::files::writable::BYTES_PER_NAME;
 
 /// A file under a temporary name, which is removed unless it is committed.
 pub(in crate::host::files) struct Staged {

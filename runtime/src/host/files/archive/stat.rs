@@ -3,8 +3,10 @@
 use std::io::{self, ErrorKind};
 use std::time::SystemTime;
 
-use super::location::{Kind, Location, Stat};
-use crate::host::files::PATH_MAX;
+use skep_storage::PATH_MAX;
+use skep_storage::archive::{Kind, Stat};
+
+use super::location::{Location, stat_of_mounted};
 use crate::host::files::tree::{Found, Tree};
 
 /// The links that one path may lead through, as on Linux.
@@ -83,7 +85,7 @@ fn stat(tree: &Tree, names: &[String]) -> io::Result<Stat> {
         Found::Missing => Err(ErrorKind::NotFound.into()),
         Found::NotDirectory => Err(ErrorKind::NotADirectory.into()),
         Found::File(file) => match &file.mounted {
-            Some(mounted) => Stat::of_mounted(mounted),
+            Some(mounted) => stat_of_mounted(mounted),
             None => Err(io::Error::other("it is a config or a secret")),
         },
         Found::Directory(..) => Ok(Stat::directory(tree.started())),

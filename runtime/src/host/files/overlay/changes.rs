@@ -11,10 +11,10 @@ use rustix::fs::{
     renameat, symlinkat, unlinkat, utimensat,
 };
 use rustix::io::Errno;
+use skep_storage::BLOCK_COST;
 use wasmtime_wasi::p2::bindings::filesystem::types::PathFlags;
 
 use super::{Cover, Mark, Metadata, Overlay, Place, State, Walk, entries, open_file};
-use crate::host::files::space::BLOCK_COST;
 
 const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o755);
 

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use proptest::prelude::*;
 use skep_api::Bytes;
+use skep_storage::{DiskReserve, KEPT_LAYER_PREFIX, Space};
 use wasmtime::component::ResourceTable;
 use wasmtime_wasi::filesystem::{WasiFilesystemCtx, WasiFilesystemCtxView};
 use wasmtime_wasi::p2::FsResult;
@@ -17,7 +18,7 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{
 
 use super::{Arc, PathFlags, WritableLayer};
 use crate::host::files::{Fd, Files, FilesView, Tree, modes};
-use crate::{DiskReserve, FileData, FileTree, ImageFiles, PlanDir, PlanDirSource, PlanFile, Space};
+use crate::{FileData, FileTree, ImageFiles, PlanDir, PlanDirSource, PlanFile};
 
 const FOLLOW: PathFlags = PathFlags::SYMLINK_FOLLOW;
 const CALLS: &[&str] = &[
@@ -70,7 +71,7 @@ impl Guest {
     /// The next task on the kept layer in `root`. With `shared`, its predecessor still runs.
     fn on_kept_layer(root: &Path, image: &str, shared: Option<Arc<WritableLayer>>) -> Self {
         let layer = shared.or_else(|| {
-            let (name, size) = (format!("{}a", WritableLayer::KEPT_PREFIX), Bytes::mib(1));
+            let (name, size) = (format!("{KEPT_LAYER_PREFIX}a"), Bytes::mib(1));
             let space = Space::shared(root, DiskReserve::Bytes(Bytes(0))).unwrap();
             let space = space.of_subdirectory(root.join(&name), size);
             Some(WritableLayer::new(space, name, size, Box::new(())))

@@ -66,11 +66,12 @@ impl Directory {
 
 #[cfg(test)]
 mod tests {
+    use skep_storage::{DiskReserve, Space};
     use wasmtime_wasi::p2::bindings::filesystem::types::OpenFlags;
 
     use super::super::tests::{file, memory, show};
     use super::*;
-    use crate::{DiskReserve, PlanDir, PlanDirSource, Space};
+    use crate::{PlanDir, PlanDirSource};
 
     #[test]
     fn hidden_files_leave_no_directory_behind() {

@@ -19,13 +19,13 @@ use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use skep_executor::defer_wake;
+use skep_runtime_base::{MemoryBudget, Refusal};
 use wasmtime_wasi::p2::{DynOutputStream, OutputStream, Pollable, StreamError, StreamResult};
 use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::{Error, WasiBody};
 
 use crate::host::http::Buffer;
 use crate::host::http::client::BODY_CHUNK_MAX;
-use crate::limits::memory::{MemoryBudget, Refusal};
 
 /// How far an instance has come with its current request.
 #[derive(Clone, Default)]

@@ -2,13 +2,13 @@ use futures_util::FutureExt;
 use http::HeaderMap;
 use http_body::Body;
 use http_body_util::BodyExt;
+use skep_runtime_base::MemoryBudget;
 use wasmtime_wasi::p2::{DynOutputStream, StreamError};
 use wasmtime_wasi_http::WasiBody;
 use wasmtime_wasi_http::p2::body::{HostOutgoingBody, StreamContext};
 
 use super::{Phase, Progress, Writer};
 use crate::host::http::client::BODY_CHUNK_MAX;
-use crate::limits::memory::MemoryBudget;
 
 fn opened(length: Option<u64>, progress: &Progress) -> (Writer, DynOutputStream, WasiBody) {
     let memory = MemoryBudget::standalone(skep_api::Bytes::mib(1));

@@ -7,14 +7,15 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use skep_outbound::tls::Options;
+use skep_runtime_base::Pipe;
 use tempfile::TempDir;
 
 use super::super::certificate::describe;
 use super::super::session::{Phase, Session};
 use super::super::settings::{NameCheck, ROOTS_ONLY, Settings, Version};
 use super::{NAME, task};
-use crate::Pipe;
-use crate::host::outbound::tls::{Options, encrypt, parse_roots};
+use crate::host::outbound::tls::{encrypt, parse_roots};
 
 /// The words with a value that are not extensions.
 const SETTINGS: [&str; 7] = ["key", "md", "cn", "salt", "host", "groups", "libpq"];

@@ -22,6 +22,8 @@ use parking_lot::Mutex;
 use rumqttc::v5::mqttbytes::v5::RetainForwardRule;
 use sha2::{Digest, Sha256};
 use skep_api::{App, EventSource, TriggerGrant, excerpt};
+use skep_mqtt::{Address, Client, Connection, Refusal, Version};
+use skep_outbound::Error;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -30,8 +32,7 @@ use self::session::{Purpose, Session};
 use super::inbox::{Backoff, Inbox, Subscription};
 use super::invoker::Invoker;
 use super::{Configured, Source};
-use crate::host::mqtt::{Address, Client, Connection, Refusal, Version};
-use crate::host::outbound::{Dialer, Error};
+use crate::host::outbound::TaskDialer;
 use crate::host::scope::expand;
 
 /// How long a task waits before it takes a session over, so that the previous holder can
@@ -240,7 +241,7 @@ impl Subscriber {
 
     /// `None` if the broker turns out to have no use for this session.
     async fn connect(&self, session: &str) -> Result<Option<Connection>, Error> {
-        let dialer = Dialer::for_host(&self.subscription.invoker.task);
+        let dialer = TaskDialer::for_host(&self.subscription.invoker.task);
         let id = self.client_id(session);
         let version = self.broker.lock().version;
         let client = Client { id: &id, version, is_persistent: true };

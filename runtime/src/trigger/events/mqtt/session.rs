@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use rumqttc::v5::mqttbytes::v5::RetainForwardRule;
 use skep_api::excerpt;
+use skep_mqtt::{Connection, Incoming, Message, Version};
+use skep_outbound::Error;
 use tokio::time::{Instant, sleep_until};
 
 use super::deliveries::Deliveries;
 use super::{Subscriber, is_system, retain_rule};
-use crate::host::mqtt::{Connection, Incoming, Message, Version};
-use crate::host::outbound::Error;
 use crate::trigger::events::inbox::Inbox;
 use crate::trigger::events::instance::Event;
 

@@ -11,10 +11,9 @@ use http::HeaderMap;
 use http::header::CONTENT_LENGTH;
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
+use skep_runtime_base::{Charge, MemoryBudget};
 use tokio_util::sync::CancellationToken;
 use wasmtime_wasi_http::{Error, WasiBody};
-
-use crate::limits::memory::{Charge, MemoryBudget};
 
 /// How much is received ahead: enough for forms and JSON.
 const AHEAD_BYTES_MAX: usize = 1 << 20;

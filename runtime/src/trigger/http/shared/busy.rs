@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use skep_executor::{PANICKED, contain_async, defer};
+use skep_runtime_base::Charge;
 use wasmtime::component::{Accessor, GuestTaskId};
 use wasmtime::{AsContextMut, Store, StoreContextMut};
 
@@ -22,7 +23,6 @@ use super::queue::Status;
 use crate::host::http::{LastYield, Outbox, OutgoingBodies, Trace};
 use crate::host::sockets::UpstreamWaits;
 use crate::host::state::{HasState, State, StoreData};
-use crate::limits::memory::Charge;
 use crate::trigger::http::call::Call;
 use crate::trigger::http::delivery::CHECK_PERIOD;
 use crate::trigger::http::handler::{GuestResult, Lane};

@@ -22,10 +22,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_runtime_base::Charge;
 use tokio::sync::oneshot;
 
 use crate::host::http::SettleOnDrop;
-use crate::limits::memory::Charge;
 use crate::trigger::http::call::{Admission, Client};
 use crate::trigger::http::delivery::{CHECK_PERIOD, Delivery};
 use crate::trigger::http::handler::{GuestResult, Lane};

@@ -20,11 +20,11 @@ use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use parking_lot::RwLock;
 use sha2::{Digest, Sha256};
+use skep_runtime_base::{Charge, MemoryBudget};
 use tokio::sync::Semaphore;
 use wasmtime_wasi_http::{Error, WasiBody};
 
 use crate::host::http::whole_body;
-use crate::limits::memory::{Charge, MemoryBudget};
 
 /// The contents that a task keeps in memory, unless half of its limit is less.
 const CACHE_MAX: u64 = 32 << 20;

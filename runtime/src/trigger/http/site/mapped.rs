@@ -177,10 +177,11 @@ fn rest_of<'a>(path: &'a str, entry: &StaticFiles) -> Option<&'a str> {
 mod tests {
     use std::fs;
 
+    use skep_storage::{DiskReserve, Space};
     use tokio_util::task::TaskTracker;
 
     use super::*;
-    use crate::{DiskReserve, FileData, PlanDir, PlanDirSource, PlanFile, Space};
+    use crate::{FileData, PlanDir, PlanDirSource, PlanFile};
 
     #[tokio::test]
     async fn only_the_visible_files_of_a_mapped_directory_are_served() {

@@ -30,6 +30,7 @@ use skep_api::site_rules::{
     Action, Found, PATH_BYTES_MAX, Request, SiteRules, is_rule_file, spellings,
 };
 use skep_api::{Error, StaticSite};
+use skep_runtime_base::MemoryBudget;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use wasmtime_wasi_http::WasiBody;
 
@@ -40,7 +41,6 @@ use self::rules::Headers;
 use super::handler::{HttpResponse, plain};
 use crate::host::http::whole_body;
 use crate::host::task::Task;
-use crate::limits::memory::MemoryBudget;
 
 const ENV_PATH: &str = "/.well-known/skep/env.json";
 const NOT_FOUND_PATH: &str = "/404.html";

@@ -7,12 +7,12 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use skep_runtime_base::{MemoryBudget, Refusal};
 use tokio::io::AsyncWrite;
 use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
 use wasmtime_wasi::p2::{OutputStream, Pollable, StreamError, StreamResult};
 
 use crate::host::http::Buffer;
-use crate::limits::memory::{MemoryBudget, Refusal};
 
 /// How much a guest may write at once.
 const WRITE_MAX: usize = 64 << 10;
