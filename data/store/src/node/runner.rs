@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use skep_api::{Id, StoreHome, StoreRecord, TenantGrant};
-use skep_runtime::StoreResult;
+use skep_storage::StoreResult;
 use skep_wire::pb::store_job_reply::Reply;
 use skep_wire::{Job, pb};
 use tokio::sync::mpsc;
