@@ -1,30 +1,35 @@
 //! Shows what a command gives up, before the command changes anything.
 
 use skep_wire::pb;
-use tonic::{Request, Response};
+use tonic::Response;
 
 use crate::client::Client;
 use crate::out;
 
-/// Sends a deploy, update or rollback after `ask` has set its `losses_first`. If the leader responds
-/// with losses, prints those and sends the request as it was. `lists` selects the losses and the
-/// warnings of a response; the returned one has only the warnings that were not printed.
+/// Sends a deploy, update or rollback, whose `losses_first` and `offers_shell` are selected by `flags`.
+/// If the leader responds with losses, prints those and sends the request again. `lists` selects the
+/// losses and the warnings of a response; the returned one has only the warnings that were not printed.
 pub(crate) async fn show_first<M: Clone, R>(
     client: &Client,
-    request: Request<M>,
-    call: impl AsyncFn(Request<M>) -> tonic::Result<Response<R>>,
-    ask: fn(&mut M),
+    request: M,
+    call: impl AsyncFn(M) -> tonic::Result<Response<R>>,
+    flags: fn(&mut M) -> [&mut bool; 2],
     lists: fn(&mut R) -> [&mut Vec<String>; 2],
 ) -> tonic::Result<R> {
-    let call = async |request: Request<M>| crate::shell::supplied(client, request, &call).await;
-    let mut first = Request::new(request.get_ref().clone());
-    first.metadata_mut().clone_from(request.metadata());
-    ask(first.get_mut());
-    let mut response = Box::pin(call(first)).await?.into_inner();
+    let send = async |asks: bool| {
+        let offering = async |offers: bool| {
+            let mut request = request.clone();
+            let [losses_first, offers_shell] = flags(&mut request);
+            (*losses_first, *offers_shell) = (asks, offers);
+            call(request).await
+        };
+        crate::shell::supplied(client, offering).await
+    };
+    let mut response = Box::pin(send(true)).await?.into_inner();
     let [losses, _] = lists(&mut response).map(|list| list.clone());
     if !losses.is_empty() {
         losses.iter().for_each(|line| out::note(line));
-        response = Box::pin(call(request)).await?.into_inner();
+        response = Box::pin(send(false)).await?.into_inner();
         let [_, warnings] = lists(&mut response);
         warnings.retain(|line| !losses.contains(line));
     }

@@ -28,13 +28,15 @@ pub(crate) async fn submit_spec(
     if args.scalars.with_registry_auth {
         spec.task.component.registry_auth = registry_auth::for_image(&spec.task.component.image)?;
     }
-    let request = pb::CreateServiceRequest {
-        spec: Some((&spec).into()),
-        resolve_image: resolve_image(args.scalars.no_resolve_image),
+    let call = async |offers_shell| {
+        let request = pb::CreateServiceRequest {
+            spec: Some((&spec).into()),
+            resolve_image: resolve_image(args.scalars.no_resolve_image),
+            offers_shell,
+        };
+        client.control().create_service(request).await
     };
-    let call = async |request: tonic::Request<_>| client.control().create_service(request).await;
-    let created =
-        crate::shell::supplied(client, tonic::Request::new(request), call).await?.into_inner();
+    let created = crate::shell::supplied(client, call).await?.into_inner();
     warn(&created.warnings);
     Ok(created.id)
 }
@@ -77,9 +79,9 @@ pub(crate) async fn update(
     let call = async |request| client.control().update_service(request).await;
     let done = losses::show_first(
         client,
-        tonic::Request::new(request),
+        request,
         call,
-        |it| it.losses_first = true,
+        |it| [&mut it.losses_first, &mut it.offers_shell],
         |it| [&mut it.losses, &mut it.warnings],
     );
     Ok(Box::pin(done).await?.warnings)

@@ -57,11 +57,10 @@ impl BackupPlan {
         let Some(entry) = entries(value).find(|entry| !entry.bytes().all(is_allowed)) else {
             return Ok(());
         };
-        Err(Error::invalid(format!(
-            "label {}: `{}` must be the name of a volume, such as `uploads`",
+        Err(Error::invalid_option(
             Self::VOLUMES_LABEL,
-            excerpt(entry)
-        )))
+            format!("`{}` must be the name of a volume, such as `uploads`", excerpt(entry)),
+        ))
     }
 }
 

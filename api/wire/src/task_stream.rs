@@ -10,11 +10,9 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Notify, mpsc};
 use tonic::{Status, Streaming};
 
-use crate::pb::task_streams_client::TaskStreamsClient;
+use crate::pb::tasks_client::TasksClient;
 use crate::{UserChannel, pb};
 
-/// The `StoreJob::kind` that offers a stream to a node. The released enum cannot gain a value.
-pub const JOB_KIND: i32 = 100;
 /// The most input in one message.
 pub const INPUT_BYTES_MAX: usize = 256 << 10;
 /// How often the leader is told that the user is still there. It waits six times as long.
@@ -37,7 +35,7 @@ pub struct TaskStream {
 impl TaskStream {
     /// Returns once the leader has admitted `start`, and has reached the node if it needs to.
     pub async fn open(
-        mut leader: TaskStreamsClient<UserChannel>,
+        mut leader: TasksClient<UserChannel>,
         start: pb::TaskStreamStart,
     ) -> Result<Self, Status> {
         let (to, queued) = mpsc::unbounded_channel();

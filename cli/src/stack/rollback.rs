@@ -16,18 +16,18 @@ use crate::{losses, out};
 
 /// Returns every service to a revision, by default the last different one that worked.
 pub(super) async fn run(client: &Client, stack: &str, args: &StackRollback) -> CliResult<()> {
-    if revisions::list(client, stack).await?.get_ref().revisions.is_empty() {
+    if revisions::list(client, stack).await?.revisions.is_empty() {
         return Err(nothing_found(client, stack));
     }
     let mut request = pb::RestoreRevisionRequest::default();
     (request.stack, request.revision) = (stack.to_owned(), args.to.clone().unwrap_or_default());
     (request.prune, request.dry_run) = (args.prune, args.dry_run);
-    let call = async |request| client.revisions().restore_revision(request).await;
+    let call = async |request| client.stacks().restore_revision(request).await;
     let sent = losses::show_first(
         client,
-        tonic::Request::new(request),
+        request,
         call,
-        |it| it.losses_first = true,
+        |it| [&mut it.losses_first, &mut it.offers_shell],
         |it| [&mut it.losses, &mut it.warnings],
     );
     let done = Box::pin(sent).await?;
@@ -47,8 +47,7 @@ pub(super) async fn run(client: &Client, stack: &str, args: &StackRollback) -> C
     {
         return Ok(());
     }
-    let confirmed =
-        client.revisions().confirm_rollback(pb::ByName { name: stack.to_owned() }).await;
+    let confirmed = client.stacks().confirm_rollback(pb::ByName { name: stack.to_owned() }).await;
     if let Err(status) = confirmed {
         out::note(&format!(
             "warning: the next `skep stack rollback` may repeat this one: {}",
@@ -85,9 +84,9 @@ pub(super) async fn undo(client: &Client, stack: &str, actions: &[pb::Action]) -
     let call = async |request| client.stacks().rollback_stack(request).await;
     let sent = losses::show_first(
         client,
-        tonic::Request::new(request),
+        request,
         call,
-        |it| it.losses_first = true,
+        |it| [&mut it.losses_first, &mut it.offers_shell],
         |it| [&mut it.losses, &mut it.warnings],
     );
     let done = Box::pin(sent).await?;

@@ -8,11 +8,10 @@ use tonic::Request;
 use super::admission::Commit;
 use super::write::action;
 use super::{Control, Inner, list, pruned};
-use crate::response::RpcResult;
+use crate::response::{RpcResult, answer};
 
-#[skep_async_impl::async_impl]
-impl pb::stacks_server::Stacks for Control {
-    async fn list_pruned_services(
+impl Control {
+    pub(crate) async fn list_pruned_services(
         &self,
         request: Request<pb::ByName>,
     ) -> RpcResult<pb::ListPrunedServicesResponse> {
@@ -28,14 +27,14 @@ impl pb::stacks_server::Stacks for Control {
         self.dated(Ok(pb::ListPrunedServicesResponse { services: services.collect() }))
     }
 
-    async fn rollback_stack(
+    pub(crate) async fn rollback_stack(
         &self,
         request: Request<pb::RollbackStackRequest>,
     ) -> RpcResult<pb::DeployStackResponse> {
         let control =
             self.for_caller(request.extensions(), "RollbackStack").map_err(|e| to_status(&e))?;
-        let this = control.0.offering_shell(request.metadata())?;
-        this.respond(this.rollback_stack(request.into_inner()).await)
+        let this = control.0.offering_shell(request.get_ref().offers_shell);
+        answer(this.rollback_stack(request.into_inner()).await)
     }
 }
 

@@ -15,15 +15,14 @@ use std::time::Duration;
 use futures_util::future;
 use parking_lot::Mutex;
 use prost::Message;
-use skep_api::{Caller, CodedError, Error, ErrorKind, Result, excerpt};
+use skep_api::{Caller, Error, ErrorKind, Result, excerpt};
 use skep_manager_core::{
     AttachTarget, StreamRequest, StreamTarget, View, admit_attach, admit_task_stream, check_exec,
     wake_for_stream,
 };
 use skep_wire::pb::store_job_reply::Reply;
-use skep_wire::pb::task_streams_server::{TaskStreams, TaskStreamsServer};
 use skep_wire::task_stream::INPUT_BYTES_MAX;
-use skep_wire::{coded_status, pb, to_status};
+use skep_wire::{Job, pb, to_status};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -32,7 +31,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::commands::{Call, MESSAGES_MAX, SILENCE_MAX, first};
 use super::{Control, StoreService};
 use crate::response::{Messages, RpcResult};
-use crate::store_jobs::{Job, RunningJob};
+use crate::store_jobs::RunningJob;
 
 /// How long a stream waits for a service that scales to zero. It then takes a task that is still starting.
 const WAKE_MAX: Duration = Duration::from_secs(30);
@@ -43,7 +42,7 @@ type UserCall = Call<pb::TaskInput, pb::TaskOutput>;
 /// The open port forwards, by ID. Each belongs to an open call.
 pub(super) type Forwards = Arc<Mutex<BTreeMap<u64, Forward>>>;
 
-pub(crate) struct TaskStreamService(StoreService);
+pub(crate) struct TaskStreamService(pub(crate) StoreService);
 
 #[derive(Clone)]
 pub(super) struct Forward {
@@ -70,20 +69,17 @@ struct Opened {
 /// Lists a forward until it is dropped.
 struct Listing(Forwards, u64, StreamTarget);
 
-#[skep_async_impl::async_impl]
-impl TaskStreams for TaskStreamService {
-    type OpenTaskStreamStream = Messages<pb::TaskOutput>;
-
-    async fn open_task_stream(
+impl TaskStreamService {
+    pub(crate) async fn open_task_stream(
         &self,
         request: Request<Streaming<pb::TaskInput>>,
-    ) -> RpcResult<Self::OpenTaskStreamStream> {
+    ) -> RpcResult<Messages<pb::TaskOutput>> {
         let (_, caller, mut from) = request.into_parts();
         let start = first(&mut from).await?.start;
         let start = start.ok_or_else(|| Status::invalid_argument("the request has no target"))?;
         let control = self.0.control.current_for_caller(&caller, "OpenTaskStream").await?;
         let opened = Box::pin(self.open(&control, start)).await;
-        let opened = opened.map_err(|error| coded_status(&error))?;
+        let opened = opened.map_err(|error| to_status(&error))?;
         let (mut user, messages) = Call::new(from);
         tokio::spawn(skep_api::boxed(async move {
             if let Err(error) = serve(&control, &mut user, opened).await {
@@ -94,21 +90,10 @@ impl TaskStreams for TaskStreamService {
     }
 }
 
-impl StoreService {
-    pub(crate) fn task_streams_server(self) -> TaskStreamsServer<TaskStreamService> {
-        let server = TaskStreamsServer::new(TaskStreamService(self));
-        server.max_decoding_message_size(2 * INPUT_BYTES_MAX)
-    }
-}
-
 impl TaskStreamService {
-    async fn open(
-        &self,
-        control: &Control,
-        mut start: pb::TaskStreamStart,
-    ) -> std::result::Result<Opened, CodedError> {
+    async fn open(&self, control: &Control, mut start: pb::TaskStreamStart) -> Result<Opened> {
         if let Some(attach) = start.attach.take() {
-            return Ok(self.attach(control, start, attach).await?);
+            return self.attach(control, start, attach).await;
         }
         let (mut opened, is_connection) = (Opened::default(), start.forward != 0);
         if is_connection {
@@ -119,7 +104,7 @@ impl TaskStreamService {
         }
         let target = admit(control, &start).await?;
         if start.command.is_some() {
-            control.0.shell().await?;
+            Box::pin(control.0.install_shell()).await?;
         }
         opened.first.task.clone_from(&target.name);
         if start.is_check {

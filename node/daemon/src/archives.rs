@@ -5,10 +5,8 @@ use std::io::{self, BufWriter, Cursor, Read, Write};
 use std::sync::Arc;
 
 use flate2::read::MultiGzDecoder;
-use skep_api::{AnyCopy, Caller, Error, ErrorKind, Result};
+use skep_api::{Caller, Error, ErrorKind, Result};
 use skep_runtime::FileTree;
-use skep_wire::pb::archive_paths_server::{ArchivePaths, ArchivePathsServer};
-use skep_wire::pb::archives_server::{Archives, ArchivesServer};
 use skep_wire::{pb, to_status};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -31,22 +29,18 @@ const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 type Reply<T> = std::result::Result<T, Status>;
 type Chunks = ReceiverStream<Reply<pb::ArchiveExportChunk>>;
 
-pub(crate) fn add_services(swarm: Arc<Swarm>, services: Services) -> Services {
-    let service = Service { swarm, transfers: Arc::new(Semaphore::new(TRANSFERS_MAX)) };
-    services
-        .add_service(ArchivesServer::new(service.clone()))
-        .add_service(ArchivePathsServer::new(service))
-}
-
 #[derive(Clone)]
-struct Service {
+pub(crate) struct Service {
     swarm: Arc<Swarm>,
     transfers: Arc<Semaphore>,
 }
 
-#[skep_async_impl::async_impl]
-impl Archives for Service {
-    async fn stat(
+impl Service {
+    pub(crate) fn new(swarm: Arc<Swarm>) -> Self {
+        Self { swarm, transfers: Arc::new(Semaphore::new(TRANSFERS_MAX)) }
+    }
+
+    pub(crate) async fn stat(
         &self,
         request: Request<pb::ArchiveLocation>,
     ) -> Reply<Response<pb::ArchiveStat>> {
@@ -55,18 +49,14 @@ impl Archives for Service {
         Ok(Response::new(pb::ArchiveStat { is_directory }))
     }
 
-    type ExportStream = Chunks;
-
-    async fn export(
+    pub(crate) async fn export(
         &self,
-        request: Request<pb::ArchiveLocation>,
-    ) -> Reply<Response<Self::ExportStream>> {
-        let any = skep_wire::records_of(request.metadata()).and_then(|it| it.get::<AnyCopy>());
-        self.download(caller(&request), request.get_ref(), None, any.map_err(status)?.is_some())
-            .await
+        request: Request<pb::ExportArchiveRequest>,
+    ) -> Reply<Response<Chunks>> {
+        self.download(caller(&request), request.into_inner()).await
     }
 
-    async fn import(
+    pub(crate) async fn import(
         &self,
         request: Request<Streaming<pb::ArchiveImportChunk>>,
     ) -> Reply<Response<pb::ArchiveImported>> {
@@ -92,9 +82,8 @@ impl Archives for Service {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl ArchivePaths for Service {
-    async fn stat_path(
+impl Service {
+    pub(crate) async fn stat_path(
         &self,
         request: Request<pb::ArchiveLocation>,
     ) -> Reply<Response<pb::PathStat>> {
@@ -109,17 +98,6 @@ impl ArchivePaths for Service {
             mode: stat.mode,
             modified_ns: skep_wire::nanos(modified),
         }))
-    }
-
-    type ExportPathStream = Chunks;
-
-    async fn export_path(
-        &self,
-        request: Request<pb::ExportPathRequest>,
-    ) -> Reply<Response<Chunks>> {
-        let caller = caller(&request);
-        let pb::ExportPathRequest { location, name } = request.into_inner();
-        self.download(caller, &location.unwrap_or_default(), Some(name), false).await
     }
 }
 
@@ -151,14 +129,12 @@ impl Service {
         }
     }
 
-    /// Exports `location` as the entry `name`, or else its contents.
     async fn download(
         &self,
         caller: Caller,
-        location: &pb::ArchiveLocation,
-        name: Option<String>,
-        takes_any_copy: bool,
+        pb::ExportArchiveRequest { location, name, takes_any_copy }: pb::ExportArchiveRequest,
     ) -> Reply<Response<Chunks>> {
+        let location = &location.unwrap_or_default();
         let copy = self.admit(caller, location).await.map_err(status)?;
         let (tree, path) = self.open(location).await.map_err(status)?;
         let mut doubt = None;

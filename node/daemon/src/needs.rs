@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use skep_api::{Caller, Digest, Error, ErrorKind, ImageInfo, Pruning, Records, Result};
+use skep_api::{Caller, Digest, Error, ErrorKind, ImageInfo, Result};
 use skep_wire::from_status;
-use skep_wire::pb::volume_removals_client::VolumeRemovalsClient;
+use skep_wire::pb::broker_client::BrokerClient;
 use skep_wire::pb::{self, Dependent, ResourceKind};
 
 use crate::swarm::{State, Swarm};
@@ -72,7 +72,7 @@ impl Swarm {
         let (name, kind) = (request.name.as_str(), request.kind());
         let (channel, node, is_managed) = match &*self.state().await {
             State::Member(it) => (it.channel.clone(), it.peer().node, it.worker().is_managed()),
-            State::Locked(_) => return Err(crate::routes::locked()),
+            State::Locked(_) => return Err(Error::locked()),
             _ => return Ok(Vec::new()),
         };
         let image = match self.tenant_call(by).await? {
@@ -91,7 +91,7 @@ impl Swarm {
             return Ok(self.image_dependents_here(image.and_then(|it| it.digest)).await);
         }
         if kind == ResourceKind::Volume && is_managed {
-            let mut leader = VolumeRemovalsClient::new(channel);
+            let mut leader = BrokerClient::new(channel);
             let call = leader.list_volume_dependents(removal(name, false));
             if let Ok(Ok(listed)) = tokio::time::timeout(LIST_WAIT_MAX, Box::pin(call)).await {
                 return Ok(listed.into_inner().dependents);
@@ -172,7 +172,7 @@ impl Swarm {
         let (volumes, name) = (self.volume_store().await?, &request.name);
         let volume = volumes.inspect(name)?;
         if volume.anonymous_of.is_none() && volume.used_by.is_empty() {
-            match self.check_volume_removal(by, removal(name, request.force), None).await {
+            match self.check_volume_removal(by, removal(name, request.force)).await {
                 Err(error) if request.force && error.kind == ErrorKind::Unavailable => {}
                 checked => checked?,
             }
@@ -184,8 +184,8 @@ impl Swarm {
     pub(crate) async fn prune_volume(&self, name: &str) -> Result<()> {
         let volumes = self.volume_store().await?;
         if volumes.inspect(name)?.anonymous_of.is_none() {
-            let request = removal(name, false);
-            self.check_volume_removal(Caller::Local, request, Some(Pruning::default())).await?;
+            let request = pb::CheckVolumeRemovalRequest { is_prune: true, ..removal(name, false) };
+            self.check_volume_removal(Caller::Local, request).await?;
         }
         Ok(volumes.remove(name).await?)
     }
@@ -194,11 +194,10 @@ impl Swarm {
         &self,
         by: Caller,
         request: pb::CheckVolumeRemovalRequest,
-        pruning: Option<Pruning>,
     ) -> Result<()> {
         use tonic::Code::{FailedPrecondition, PermissionDenied};
 
-        let name = request.name.clone();
+        let (name, is_named) = (request.name.clone(), !request.is_prune);
         let unconfirmed = |why: &str| {
             Error::new(ErrorKind::Unavailable, format!("remove {name}: {why}")).hint(format!(
                 "a service may need it; try again, or run `skep volume rm --force {name}`"
@@ -212,19 +211,15 @@ impl Swarm {
         if let Some(manager) = self.manager().await {
             let is_current = self.catch_up(REMOVAL_WAIT_MAX).await;
             // `--force` does not override a refusal that this manager knows of.
-            if is_current || pruning.is_none() {
-                manager.check_volume_removal(by, (&request, node), pruning.as_ref())?;
+            if is_current || is_named {
+                manager.check_volume_removal(by, (&request, node))?;
             }
             // Before a prune, the leader also asks the node with the current copy.
-            if !is_current || pruning.is_none() {
+            if !is_current || is_named {
                 return is_current.then_some(()).ok_or_else(no_answer);
             }
         }
-        let (mut records, is_named) = (Records::default(), pruning.is_none());
-        pruning.iter().for_each(|pruning| records.put(pruning));
-        let mut request = tonic::Request::new(request);
-        skep_wire::attach_records(request.metadata_mut(), &records)?;
-        let mut leader = VolumeRemovalsClient::new(channel);
+        let mut leader = BrokerClient::new(channel);
         let call = Box::pin(leader.check_volume_removal(request));
         match tokio::time::timeout(REMOVAL_WAIT_MAX, call).await {
             Ok(Ok(_)) => Ok(()),
@@ -238,5 +233,5 @@ impl Swarm {
 }
 
 fn removal(name: &str, force: bool) -> pb::CheckVolumeRemovalRequest {
-    pb::CheckVolumeRemovalRequest { name: name.to_owned(), force }
+    pb::CheckVolumeRemovalRequest { name: name.to_owned(), force, is_prune: false }
 }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use skep_api::{Bytes, SecretBytes};
-use skep_runtime::{DiskReserve, FileData, Outcome, Plan, PlanDir, PlanFile, Space, WritableLayer};
+use skep_runtime::{FileData, Outcome, Plan, PlanDir, PlanFile, WritableLayer};
+use skep_storage::{DiskReserve, Space};
 
 use crate::bench::{Bench, LIMIT, Stage};
 use crate::files::{file, memory, volume};

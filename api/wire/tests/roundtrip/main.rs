@@ -1,6 +1,7 @@
 //! Messages survive a round trip, and no input makes the reader panic.
 
 mod mesh_ping;
+mod node_job;
 mod packed;
 mod redact;
 mod request_limits;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{Id, Node, StoreGroup, StoreGroupTable};
-use skep_runtime::{StoreError, StoreResult};
+use skep_storage::{StoreError, StoreResult};
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
@@ -200,7 +200,7 @@ impl Replicas {
                     // The transaction of a partitioned node holds up all other writers.
                     () = async { path.until_lost().await }, if was_in_transaction => return,
                 };
-                let Ok((request, options)) = next else { return };
+                let Ok((request, accepts_extensions)) = next else { return };
                 let is_granted = is_granted(&self.table.borrow());
                 let call = async {
                     match request {
@@ -209,8 +209,7 @@ impl Replicas {
                         Err(error) => Outcome::Served(Err(error), was_in_transaction),
                     }
                 };
-                let outcome =
-                    Box::pin(run_for_caller(call, &mut stream, options.accepts_extensions)).await;
+                let outcome = Box::pin(run_for_caller(call, &mut stream, accepts_extensions)).await;
                 let Ok(outcome) = outcome else { return };
                 let is_served = matches!(outcome, Outcome::Served(..));
                 let response = outcome.into_wire(was_in_transaction);

@@ -10,7 +10,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use prost::Message;
 use skep_api::{Error, ErrorKind, Id, Node, NodeState, Result, StoreHome, StoreRecord};
 use skep_manager_core::{StoreName, View, replication};
-use skep_wire::{pb, to_status, with_warnings};
+use skep_wire::{Job, pb, to_status};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
@@ -19,7 +19,6 @@ use tonic::{Request, Response};
 use super::StoreService;
 use crate::logs::node;
 use crate::response::{RpcResult, answer};
-use crate::store_jobs::Job;
 
 /// The least time between two looks at the state, each of which reads all services.
 const LOOK_PERIOD: Duration = Duration::from_millis(100);
@@ -148,7 +147,7 @@ impl StoreService {
             Error::new(ErrorKind::Unavailable, message)
                 .hint("see its log and `skep store ls`; if it has failed, run this command again")
         })?;
-        Ok(with_warnings(pb::RecoverStoresResponse { node_name }, &warnings))
+        Ok(Response::new(pb::RecoverStoresResponse { node_name, warnings }))
     }
 
     /// The copies on `nodes`, and a warning for each node that gave no result.
@@ -179,9 +178,8 @@ impl StoreService {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::store_replication_server::StoreReplication for StoreService {
-    async fn get_store_group(
+impl StoreService {
+    pub(crate) async fn get_store_group(
         &self,
         request: Request<pb::GetStoreGroupRequest>,
     ) -> RpcResult<pb::StoreGroupInfo> {
@@ -197,7 +195,7 @@ impl pb::store_replication_server::StoreReplication for StoreService {
         answer(Ok(pb::StoreGroupInfo { members, stores: stores.collect() }))
     }
 
-    async fn recover_stores(
+    pub(crate) async fn recover_stores(
         &self,
         request: Request<pb::RecoverStoresRequest>,
     ) -> RpcResult<pb::RecoverStoresResponse> {
@@ -206,9 +204,8 @@ impl pb::store_replication_server::StoreReplication for StoreService {
     }
 }
 
-#[skep_async_impl::async_impl]
-impl pb::store_group_reports_server::StoreGroupReports for StoreService {
-    async fn report_store_group(
+impl StoreService {
+    pub(crate) async fn report_store_group(
         &self,
         request: Request<pb::StoreGroupStatus>,
     ) -> RpcResult<pb::StoreGroupRevision> {
@@ -230,7 +227,7 @@ impl pb::store_group_reports_server::StoreGroupReports for StoreService {
         answer(recorded.await)
     }
 
-    async fn report_replicated_stores(
+    pub(crate) async fn report_replicated_stores(
         &self,
         request: Request<pb::StoreReport>,
     ) -> RpcResult<pb::StoreReportResponse> {
@@ -246,7 +243,7 @@ impl pb::store_group_reports_server::StoreGroupReports for StoreService {
         answer(taken.await)
     }
 
-    async fn report_group_copy(
+    pub(crate) async fn report_group_copy(
         &self,
         request: Request<pb::StoreReport>,
     ) -> RpcResult<pb::StoreReportResponse> {
@@ -260,11 +257,11 @@ impl pb::store_group_reports_server::StoreGroupReports for StoreService {
 }
 
 fn decode_copy(node: Id<Node>, reply: &[u8]) -> Option<replication::Survivor> {
-    let (copy, age) = (pb::GroupCopy::decode(reply).ok()?, pb::GroupCopyAge::decode(reply).ok()?);
-    let position = copy.position.max(age.damaged_position);
+    let copy = pb::GroupCopy::decode(reply).ok()?;
+    let position = copy.position.max(copy.damaged_position);
     let mut survivor =
         replication::Survivor::new(node, copy.group.parse().ok()?, position, copy.leads);
-    survivor.age = (age.seconds > 0).then_some(Duration::from_secs(age.seconds));
+    survivor.age = (copy.age_secs > 0).then_some(Duration::from_secs(copy.age_secs));
     survivor.is_intact = copy.position > 0;
     Some(survivor)
 }

@@ -9,6 +9,7 @@ use cap_std::fs::Dir;
 use futures_util::StreamExt;
 use http::StatusCode;
 use skep_api::{Bytes, Error, Grant, SecretBytes, WorkloadKind};
+use skep_storage::Space;
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
@@ -27,8 +28,7 @@ use crate::os::channel::{Blob, Stream};
 use crate::trigger::http::plain;
 use crate::{
     AppPart, FileData, ImageFiles, LINE_MAX, Outcome, Output, OutputStream, Plan, PlanDir,
-    PlanDirSource, PlanFile, Runtime, Sandbox, Space, Visit, WritableLayer, give_back_memory,
-    lock_secret,
+    PlanDirSource, PlanFile, Runtime, Sandbox, Visit, WritableLayer, give_back_memory, lock_secret,
 };
 
 /// How often a task's counters are reported, if they have changed.

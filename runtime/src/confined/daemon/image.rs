@@ -9,6 +9,7 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use skep_api::{App, Digest, Error, ErrorKind, Grant, WorkloadKind};
+use skep_storage::Space;
 use tokio::sync::Semaphore;
 
 use super::calls::Host;
@@ -25,7 +26,7 @@ use crate::os::channel::Stream;
 use crate::os::kernel::{Confinement, DirectoryAccess};
 use crate::sandbox::runtime::CodeSource;
 use crate::{
-    CompileElsewhere, FileData, Plan, PlanDir, PlanDirSource, PrepareError, ShellCode, Space,
+    CompileElsewhere, FileData, Plan, PlanDir, PlanDirSource, PrepareError, ShellCode,
     WritableLayer,
 };
 

@@ -143,7 +143,9 @@ impl<E: Engine> Supervisor<E> {
             let mut plan = Plan { template_inputs, blobs, telemetry, layer, ..plan };
             plan.console = console.as_ref().and_then(|it| it.console(kind)).or(attached);
             plan.entry_script = in_shell.entry_script;
-            self.parts.stores.grant(task, &mut plan);
+            let declared = task.grant.stores.keys().cloned().collect();
+            let log = plan::error_log(&plan.output);
+            plan.stores = Some(self.parts.stores.grant(task, declared, log));
             ready.start(plan)
         });
         match started {

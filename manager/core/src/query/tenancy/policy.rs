@@ -18,8 +18,9 @@
 use std::path::{Component, Path};
 
 use skep_api::{
-    Destination, Error, ErrorKind, LogGrant, MountKind, PortConfig, PublishMode, Result, RouteSpec,
-    Service, ServiceOptions, ServiceSpec, Task, TaskState, Tenant, excerpt, format_duration,
+    Destination, Error, ErrorDetail, ErrorKind, LogGrant, MountKind, PortConfig, PublishMode,
+    Result, RouteSpec, Service, ServiceOptions, ServiceSpec, Task, TaskState, Tenant, excerpt,
+    format_duration,
 };
 
 use super::grant::{LOG_FILES_MAX, STOP_GRACE_MAX, fit_log, log_bytes};
@@ -246,6 +247,7 @@ impl Check<'_> {
         let value = if value.is_empty() { "none" } else { value };
         self.denied(&format!("{what} ({setting}: {value})"))
             .hint(format!("an administrator can allow it with `skep tenant update --{setting}`"))
+            .with_detail(ErrorDetail::ChangePolicy(setting.to_owned()))
     }
 
     fn denied(&self, what: &str) -> Error {

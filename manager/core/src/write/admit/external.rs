@@ -37,7 +37,7 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<()> {
                 .hint(format!("remove the label {label}")))
         }
         (true, false) if spec.mode.is_job() => {
-            Err(Error::invalid(format!("label {label}: the job {name} would never complete"))
+            Err(Error::invalid_option(label, format!("the job {name} would never complete"))
                 .hint("use the mode `replicated` or `global`"))
         }
         (true, false) => Ok(()),
