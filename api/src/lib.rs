@@ -8,8 +8,6 @@
 //! decisions. A *status* is observed state.
 
 mod base;
-mod call_options;
-mod codec;
 mod image;
 mod node;
 mod record;
@@ -24,7 +22,7 @@ pub use base::duration::{
 };
 pub use base::durations::{DURATION_BOUNDS_US, DurationCounts, Durations};
 pub use base::error::{Error, ErrorKind, Result};
-pub use base::error_code::{CodedError, ErrorCode, RetryAfter};
+pub use base::error_code::{ErrorCode, ErrorDetail, Subject};
 pub use base::filter::has_labels;
 pub use base::id::{Id, IdGen, IdParseError};
 pub use base::ordering::{CollectMap, OrderBy, map_of};
@@ -36,15 +34,12 @@ pub use base::time::{Skew, Time};
 pub use base::timetable::{Timetable, zoned_time};
 pub use base::token_bucket::{RefillRate, TokenBucket};
 pub use base::units::{Bytes, NanoCpus, ParseUnitError};
-pub use call_options::{AnyCopy, Leaving, LossesFirst, MarkedEnd, MovingVolumes, Pruning};
-pub use codec::{Detail, ItemDecoder, Subject};
 pub use image::allowed_host::AllowedHost;
 pub use image::app::{App, AppComponent, AppRoute, AppVariable, RouteHandler, StaticSite};
 pub use image::app_route::{RouteCaptures, RoutePattern};
 pub use image::component::{Digest, DigestError, ImageContent, ImageInfo, Need, WorkloadKind};
 pub use image::composition::{ComposedPart, PartRole};
 pub use image::entry_script::EntryScript;
-pub use image::image_settings::ImageSettings;
 pub use image::reference::Reference;
 pub use image::trigger::TriggerKind;
 pub use image::{shell, site_rules, spin_abi};
@@ -57,16 +52,14 @@ pub use node::backup::BackupPlan;
 pub use node::condition::{NodeCondition, NodeConditions, RaisedCondition};
 pub use node::description::NodeDescription;
 pub use node::engine::NodeEngine;
-pub use node::extension::{
-    FileTemplates, GrantExtension, NodeExtension, PortAddress, StartConditions,
-};
 pub use node::grant::{
-    DirGrant, DirSource, FileGrant, FileSource, Grant, Limits, NetworkGrant, SCRATCH_DEFAULT,
+    DirGrant, DirSource, FileGrant, FileSource, FileTemplates, Grant, Limits, NetworkGrant,
+    SCRATCH_DEFAULT, StartConditions,
 };
-pub use node::item::{Item, ItemKey, ItemUpdate};
 pub use node::node_runs::{NodeRuns, RunTotals, ScheduleGrant};
 pub use node::session_timing::SessionTiming;
-pub use node::slot::{SlotGrant, Verdict, WritesRefused};
+pub use node::settings::{NodeSettings, PortAddress};
+pub use node::slot::{SlotGrant, Verdict};
 pub use node::standard_streams::StandardStreams;
 pub use node::storage::{StorageGrant, TenantStorage, Tombstone, Tombstones};
 pub use node::store::{
@@ -78,7 +71,7 @@ pub use node::store_group::{
 };
 pub use node::volume_report::{ReportedVolume, VolumeReport};
 pub use node::{capability, membership, profile};
-pub use record::{Record, Records};
+pub use record::Record;
 pub use service::autoscale::{Autoscale, LoadMetric};
 pub use service::blobs::{BLOBS_DIRECTORY, BLOBS_PACKAGE, BlobBucket};
 pub use service::bus;
@@ -100,7 +93,9 @@ pub use service::host::{
 };
 pub use service::llm::LlmEndpoint;
 pub use service::logging::{LogFiles, LogGrant};
-pub use service::options::{OptionChange, PlacementStrategy, ServiceOption, ServiceOptions};
+pub use service::options::{
+    OptionChange, PlacementStrategy, ServiceLabels, ServiceOption, ServiceOptions,
+};
 pub use service::rollout::{LatestRequests, Portion, RequestOutcomes, RolloutStage};
 pub use service::route::{
     BasicAuth, ClientNetworks, Maintenance, PasswordFile, PasswordHash, PasswordScheme, RateLimit,

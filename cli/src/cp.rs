@@ -7,7 +7,6 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use futures_util::StreamExt;
-use skep_api::{MarkedEnd, Records};
 use skep_wire::pb;
 
 use crate::archive::{self, local};
@@ -71,9 +70,6 @@ async fn put(client: &Client, file: &str, task: &str, path: &str) -> CliResult<(
         false => path.to_owned(),
     };
     let first = pb::PutFileRequest { task, path, data: Vec::new() };
-    let (mut metadata, mut records) = (tonic::metadata::MetadataMap::new(), Records::default());
-    records.put(&MarkedEnd::default());
-    skep_wire::attach_records(&mut metadata, &records)?;
     let (mut node, file) = (client.node(), file.to_owned());
     let named = move |error: io::Error| {
         io::Error::new(error.kind(), format!("read {file}: {}", flags::os_text(&error)))
@@ -82,9 +78,7 @@ async fn put(client: &Client, file: &str, task: &str, path: &str) -> CliResult<(
         move |output| io::copy(&mut source, output).map(drop).map_err(named),
         |pieces| async move {
             let rest = pieces.map(|data| pb::PutFileRequest { data, ..Default::default() });
-            let mut request = tonic::Request::new(futures_util::stream::iter([first]).chain(rest));
-            *request.metadata_mut() = metadata;
-            node.put_file(request).await
+            node.put_file(futures_util::stream::iter([first]).chain(rest)).await
         },
     );
     Box::pin(sent).await.map(drop)
@@ -102,7 +96,8 @@ async fn get(client: &Client, task: &str, path: &str, file: &str) -> CliResult<(
     if is_directory(client, &task, path).await? {
         let (from, mut to) = (location(&task, path), PathBuf::from(file));
         if file == "-" {
-            return archive::export(client, from, to).await;
+            let request = pb::ExportArchiveRequest { location: Some(from), ..Default::default() };
+            return archive::export(client, request, to).await;
         }
         if to.is_dir() {
             to.extend(directory_name(path));
@@ -171,7 +166,7 @@ fn location(task: &str, path: &str) -> pb::ArchiveLocation {
 }
 
 async fn is_directory(client: &Client, task: &str, path: &str) -> CliResult<bool> {
-    Ok(client.archives().stat(location(task, path)).await?.into_inner().is_directory)
+    Ok(client.node().stat(location(task, path)).await?.into_inner().is_directory)
 }
 
 /// The name of a directory's copy inside an existing directory. `DIR/.` copies only the contents.
@@ -199,7 +194,7 @@ async fn find(client: &Client, name: &str) -> CliResult<(String, Option<CliError
         Err(status) => return Err(status.into()),
     };
     let task = row.task.unwrap_or_default();
-    let asked = client.node().info(pb::InfoRequest {}).await?.into_inner();
+    let asked = client.node_control().info(pb::InfoRequest {}).await?.into_inner();
     if task.node.is_some() && task.node != asked.node_id {
         let (node, here) = (row.node_name, asked.node_name);
         let message = format!(

@@ -1,8 +1,8 @@
 //! Gives a swarm the shell that its tasks run scripts and `exec` in.
 
-use skep_api::shell::{IMAGE, WantedShell};
+use skep_api::ErrorDetail;
+use skep_api::shell::IMAGE;
 use skep_wire::{pb, to_status};
-use tonic::Request;
 
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
@@ -28,31 +28,31 @@ pub(crate) async fn supply(client: &Client) -> CliResult<String> {
 
 /// Makes a call that offers the shell. If the leader wants it, supplies it if possible, and calls
 /// again without the offer, so that the leader may do without.
-pub(crate) async fn supplied<M: Clone, T>(
+pub(crate) async fn supplied<T>(
     client: &Client,
-    request: Request<M>,
-    call: impl AsyncFn(Request<M>) -> tonic::Result<T>,
+    call: impl AsyncFn(bool) -> tonic::Result<T>,
 ) -> tonic::Result<T> {
-    let mut offering = Request::new(request.get_ref().clone());
-    offering.metadata_mut().clone_from(request.metadata());
-    let offered = skep_wire::add_record(offering.metadata_mut(), &WantedShell::default());
-    offered.map_err(|error| to_status(&error))?;
-    let wanted = match Box::pin(call(offering)).await {
+    let wanted = match Box::pin(call(true)).await {
         Ok(response) => return Ok(response),
         Err(status) => wanted(&status).ok_or(status)?,
     };
     let mut failure = None;
-    if wanted == WantedShell::default() {
+    if wanted == IMAGE {
         out::note(&format!("Loading {IMAGE}, the shell of tasks, into the swarm"));
         failure = Box::pin(supply(client)).await.err();
     }
-    let outcome = Box::pin(call(request)).await;
+    let outcome = Box::pin(call(false)).await;
     let Some(failure) = failure else { return outcome };
     let message = format!("cannot supply the shell: {}", failure.message);
     match outcome {
         Err(status) if self::wanted(&status).is_some() => {
             let refusal = skep_wire::from_status(&status);
-            Err(to_status(&skep_api::Error { message, hint: failure.hint, ..refusal }))
+            Err(to_status(&skep_api::Error {
+                message,
+                hint: failure.hint,
+                detail: None,
+                ..refusal
+            }))
         }
         outcome => {
             out::note(&format!("warning: {message}"));
@@ -61,6 +61,9 @@ pub(crate) async fn supplied<M: Clone, T>(
     }
 }
 
-fn wanted(status: &tonic::Status) -> Option<WantedShell> {
-    skep_wire::records_of(status.metadata()).and_then(|all| all.get()).ok().flatten()
+fn wanted(status: &tonic::Status) -> Option<String> {
+    match *skep_wire::from_status(status).detail? {
+        ErrorDetail::WantedShell(image) => Some(image),
+        _ => None,
+    }
 }

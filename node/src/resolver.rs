@@ -90,7 +90,7 @@ impl ResolveImage for Resolver {
             let auth = plugin::auth(auth.map(|auth| auth.expose().to_vec()))?;
             self.images.pull(image, &auth, &skep_images::Silent).await?;
         }
-        let missing = || Error::not_found(format!("No such image: {image}"));
+        let missing = || Error::no_such_image(image);
         let local = self.images.component(image).ok_or_else(missing)?;
         let component = component.unwrap_or(local.digest);
         let is_part = self.images.components(&local.info.digest).contains(&component);

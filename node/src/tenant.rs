@@ -139,5 +139,5 @@ impl TenantCall<'_> {
 }
 
 fn missing(name: &str) -> Error {
-    Error::not_found(format!("No such image: {}", excerpt(name)))
+    Error::no_such_image(excerpt(name))
 }

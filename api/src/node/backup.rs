@@ -47,8 +47,7 @@ impl BackupPlan {
     }
 
     /// The volume names in `backup_volumes`, as the user wrote them.
-    pub fn chosen_volumes(labels: &BTreeMap<String, String>) -> Vec<String> {
-        let value = labels.get(Self::VOLUMES_LABEL).map_or("", String::as_str);
+    pub(crate) fn parse_volumes(value: &str) -> Vec<String> {
         entries(value).map(str::to_owned).collect()
     }
 
@@ -58,11 +57,10 @@ impl BackupPlan {
         let Some(entry) = entries(value).find(|entry| !entry.bytes().all(is_allowed)) else {
             return Ok(());
         };
-        Err(Error::invalid(format!(
-            "label {}: `{}` must be the name of a volume, such as `uploads`",
+        Err(Error::invalid_option(
             Self::VOLUMES_LABEL,
-            excerpt(entry)
-        )))
+            format!("`{}` must be the name of a volume, such as `uploads`", excerpt(entry)),
+        ))
     }
 }
 

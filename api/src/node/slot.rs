@@ -50,14 +50,6 @@ impl Verdict {
     }
 }
 
-/// Sent beside the response to a heartbeat while managers can store nothing, and so replace no task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct WritesRefused {}
-
-impl crate::Record for WritesRefused {
-    const KIND: &'static str = "writes-refused";
-}
-
 impl TaskStatus {
     /// This status with a verdict.
     pub fn with_verdict(self, verdict: Verdict) -> Self {

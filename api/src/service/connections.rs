@@ -33,7 +33,7 @@ impl ConnectionSettings {
     /// Parses the label's value. Errors never repeat an invalid destination, which may be a URL
     /// with a password.
     pub fn parse_all(text: &str) -> Result<Vec<Self>> {
-        let invalid = |rule: &str| Error::invalid(format!("label {}: {rule}", Self::LABEL));
+        let invalid = |rule: &str| Error::invalid_option(Self::LABEL, rule);
         let entries: BTreeMap<String, BTreeMap<String, Value>> = serde_json::from_str(text)
             .map_err(|_| invalid(r#"must be a mapping like `{"db:5432": {"pool_size": 10}}`"#))?;
         let (count, max) = (entries.len(), Destination::LIST_MAX);
@@ -54,11 +54,6 @@ impl ConnectionSettings {
             all.push(settings);
         }
         Ok(all)
-    }
-
-    /// The settings in an admitted service's labels.
-    pub fn declared(labels: &BTreeMap<String, String>) -> Vec<Self> {
-        labels.get(Self::LABEL).and_then(|text| Self::parse_all(text).ok()).unwrap_or_default()
     }
 
     /// Whether they apply to a server, whose `host` is a name or an IP address without brackets.

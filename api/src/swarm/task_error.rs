@@ -1,6 +1,6 @@
 //! The error in a task's status: a text for users, and its meaning for programs.
 
-use crate::{Error, ErrorKind, NodeConditions, TaskStatus};
+use crate::{Error, ErrorCode, NodeConditions, TaskStatus};
 
 /// Why a task waits or has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,8 +61,7 @@ impl TaskError {
     pub fn of_node(error: &Error, conditions: &NodeConditions) -> Self {
         let mut text = conditions.explain_if_related(&error.message);
         let mut of_disk = conditions.current().into_iter().filter(|it| it.is_of_disk());
-        // Docker's own text, which may come from the image store, a manager or a registry's client.
-        let cause = if error.kind == ErrorKind::NotFound && text.starts_with("No such image: ") {
+        let cause = if error.code == Some(ErrorCode::NoSuchImage) {
             Some(TaskCause::NoSuchImage)
         } else {
             let is_explained = of_disk.any(|it| text.ends_with(&format!(" (the node's {it})")));
@@ -114,7 +113,7 @@ mod tests {
         let hinted = status(Error::invalid("no").hint("create `a; hint: b`"));
         assert_eq!(hinted.err, "no; hint: create `a; hint: b`");
         assert_eq!(hinted.error_and_hint(), Some(("no", Some("create `a; hint: b`"))));
-        let missing = status(Error::not_found("No such image: web:1").hint("load it"));
+        let missing = status(Error::no_such_image("web:1").hint("load it"));
         assert_eq!(missing.cause, Some(TaskCause::NoSuchImage));
         let _full = conditions.raise(crate::NodeCondition::DiskFull);
         let explained = Error::internal(conditions.explain("cannot write"));

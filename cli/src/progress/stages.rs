@@ -65,7 +65,8 @@ impl Stages {
         let may_be_blocked = is_updating(service)
             && service.replicas().is_none()
             && (!tasks.iter().any(Task::is_active) || !waits.disconnected_nodes.is_empty());
-        let may_wait = service.spec.mode == Mode::Global && service.spec.stays_on_disconnect();
+        let may_wait =
+            service.spec.mode == Mode::Global && service.spec.options().stays_on_disconnect;
         if !(has_stages || may_be_blocked || may_wait) || service.replicas() == Some(0) {
             *self = Self::default();
             return Ok(None);
@@ -73,7 +74,7 @@ impl Stages {
         let now = Instant::now();
         if self.must_read(state, now) {
             let request = pb::GetRolloutRequest { service: service.id.to_string() };
-            let rollout = match client.rollouts().get_rollout(request).await {
+            let rollout = match client.stacks().get_rollout(request).await {
                 // Managers that predate stages lack the call.
                 Err(_) if !has_stages => pb::Rollout::default(),
                 response => response?.into_inner(),

@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 use skep_api::{Bytes, CollectMap, Error, ErrorKind, Id, Node, Result, StoreRecord, Time, excerpt};
 use skep_backup::Checksum;
 use skep_backup::layout::{self, Owner, Snapshot, Subject};
-use skep_backup::volume::SaveReplaced;
 use skep_manager_core::backup::{BackupSettings, unreported};
 use skep_manager_core::{StoreName, View, replication};
 use skep_wire::{from_status, pb, to_status};
@@ -98,22 +97,15 @@ fn large_slots(count: usize) -> LargeSlots {
     [(); 2].map(|()| Arc::new(Semaphore::new(count)))
 }
 
-#[skep_async_impl::async_impl]
-impl pb::backup_broker_server::BackupBroker for Backups {
-    type UploadBackupStream = Messages<pb::BackupUploaded>;
-
-    async fn upload_backup(
+impl Backups {
+    pub(crate) async fn upload_backup(
         &self,
         request: Request<Streaming<pb::BackupUpload>>,
-    ) -> RpcResult<Self::UploadBackupStream> {
+    ) -> RpcResult<Messages<pb::BackupUploaded>> {
         let node = node(&request).map_err(|error| to_status(&error))?;
-        let undo =
-            skep_wire::records_of(request.metadata()).and_then(|it| it.get::<SaveReplaced>());
-        let is_undo = undo.map_err(|error| to_status(&error))?.is_some();
         let mut messages = Box::new(request.into_inner());
         let header = next(&mut messages).await.map_err(|error| to_status(&error))?;
-        let accepted =
-            self.accept(node, header, is_undo).await.map_err(|error| to_status(&error))?;
+        let accepted = self.accept(node, header).await.map_err(|error| to_status(&error))?;
         let (generation, time_ns) = (accepted.snapshot.generation(), accepted.date.as_nanos());
         let response = pb::BackupUploaded { generation, time_ns };
         let (this, again) = (self.clone(), response.clone());
@@ -123,25 +115,10 @@ impl pb::backup_broker_server::BackupBroker for Backups {
         };
         answer(Ok(stream::iter([Ok(response)]).chain(stream::once(stored)).boxed()))
     }
-
-    async fn report_backups(
-        &self,
-        request: Request<pb::BackupReport>,
-    ) -> RpcResult<pb::BackupOrders> {
-        let node = node(&request).map_err(|error| to_status(&error))?;
-        let report =
-            pb::CoverageReport { report: Some(request.into_inner()), ..Default::default() };
-        answer(self.report(node, report).await.map(|response| response.orders.unwrap_or_default()))
-    }
 }
 
 impl Backups {
-    async fn accept(
-        &self,
-        node: Id<Node>,
-        header: pb::BackupUpload,
-        is_undo: bool,
-    ) -> Result<Accepted> {
+    async fn accept(&self, node: Id<Node>, header: pb::BackupUpload) -> Result<Accepted> {
         let session = self.session().await.map_err(|error| match error.kind {
             // To a node, that kind means that its generation is void.
             ErrorKind::NotFound => Error { kind: ErrorKind::Unavailable, ..error },
@@ -153,7 +130,7 @@ impl Backups {
         if header.set != session.set {
             return Err(Error::new(ErrorKind::Unavailable, "the backup settings have changed"));
         }
-        let is_undo = is_undo && !header.volume.is_empty();
+        let is_undo = header.is_undo && !header.volume.is_empty();
         let snapshot = if !header.volume.is_empty() {
             self.begin_volume(&session, settings, (node, &header), is_undo)?
         } else if header.generation.is_empty() {

@@ -4,6 +4,7 @@
 //! the current view. No response contains secret content or credentials.
 
 mod access;
+mod admission;
 mod authorized;
 mod backup;
 mod backup_lineage;
@@ -21,10 +22,10 @@ mod image;
 mod image_defaults;
 mod image_policy;
 mod list;
-mod losses;
 mod membership;
 mod names;
 mod networks;
+mod node_removal;
 mod problems;
 mod projects;
 mod pruned;
@@ -58,11 +59,11 @@ use skep_api::{
 };
 use skep_images::ImageStore;
 use skep_manager_core::{
-    Force, View, admit_create_config, admit_create_network, admit_create_secret, admit_kill_task,
-    admit_remove_access, admit_remove_config, admit_remove_image, admit_remove_node,
-    admit_remove_secret, admit_remove_service, admit_rotate_config, admit_rotate_secret,
-    admit_update_cluster, admit_update_config, admit_update_node, admit_update_secret,
-    admit_update_settings, explain_service, refuse_predefined, unmet_dependencies,
+    View, admit_create_config, admit_create_network, admit_create_secret, admit_kill_task,
+    admit_remove_access, admit_remove_config, admit_remove_image, admit_remove_secret,
+    admit_remove_service, admit_rotate_config, admit_rotate_secret, admit_update_cluster,
+    admit_update_config, admit_update_node, admit_update_secret, admit_update_settings,
+    explain_service, refuse_predefined, unmet_dependencies,
 };
 use skep_wire::pb;
 use tokio_util::sync::CancellationToken;
@@ -70,8 +71,11 @@ use tonic::Request;
 
 pub(crate) use self::authorized::Called;
 pub(crate) use self::continuous_backup::BackupService;
+pub(crate) use self::hosting::LoanService;
 pub use self::image::{CompiledImage, ResolveImage, ResolvedImage};
+pub(crate) use self::problems::ProblemService;
 pub(crate) use self::stores::StoreService;
+pub(crate) use self::task_streams::TaskStreamService;
 pub(crate) use self::tenants::TenantService;
 use crate::ca::{self, UNLOCK_KEY_LEN};
 use crate::raft::Group;
@@ -98,12 +102,11 @@ struct Inner {
     by: Author,
     /// For the revisions that this call creates.
     provenance: skep_api::Provenance,
-    announcement: losses::Announcement,
     /// Whether the caller loads the shell if it is told that it is missing.
     offers_shell: bool,
     /// The caller, whose rights are checked again when it writes.
     caller: Option<skep_api::Caller>,
-    /// See [`Self::write`].
+    /// See [`Self::submit`].
     write_lock: Arc<tokio::sync::Mutex<()>>,
     accept_rates: Arc<hosting::AcceptRates>,
     commands: Arc<commands::Sessions>,
@@ -130,7 +133,6 @@ impl Control {
             stack: None,
             by: Author::default(),
             provenance: Default::default(),
-            announcement: None,
             offers_shell: false,
             provisioner: None,
             caller: None,
@@ -308,14 +310,16 @@ impl pb::control_server::Control for Control {
         &self,
         request: Request<pb::CreateServiceRequest>,
     ) -> RpcResult<pb::CreateServiceResponse> {
-        Box::pin(self.0.create_from(request)).await
+        let this = self.0.offering_shell(request.get_ref().offers_shell);
+        answer(Box::pin(this.create_service(request.into_inner())).await)
     }
 
     async fn update_service(
         &self,
         request: Request<pb::UpdateServiceRequest>,
     ) -> RpcResult<pb::UpdateServiceResponse> {
-        Box::pin(self.0.update_from(request)).await
+        let this = self.0.offering_shell(request.get_ref().offers_shell);
+        answer(Box::pin(this.update_service(request.into_inner())).await)
     }
 
     async fn remove_service(&self, request: Request<pb::ByName>) -> RpcResult<pb::Removed> {
@@ -344,15 +348,13 @@ impl pb::control_server::Control for Control {
         let service = view.find_service(&request.get_ref().name);
         let service = service.map_err(|error| skep_wire::to_status(&error))?;
         // Another stack's objects may block a task's placement.
+        let (all, now) = (reader.view(), reader.clock.now());
         let explanation = pb::ExplainResponse {
-            unmet_dependencies: unmet_dependencies(&reader.view(), service),
+            unmet_dependencies: unmet_dependencies(&all, service),
             disconnected_nodes: skep_manager_core::disconnected_nodes(&view, service),
-            ..list::explanation(
-                &reader.view(),
-                explain_service(&reader.view(), service, reader.clock.now()),
-            )
+            ..list::explanation(&all, explain_service(&all, service, now))
         };
-        schedule::with_runs(&reader.view(), service, reader.clock.now(), explanation)
+        answer(Ok(schedule::with_runs(&all, service, now, explanation)))
     }
 
     async fn get_task(&self, request: Request<pb::ByName>) -> RpcResult<pb::TaskRow> {
@@ -392,26 +394,21 @@ impl pb::control_server::Control for Control {
         }))
     }
 
-    async fn update_node(&self, request: Request<pb::UpdateNodeRequest>) -> RpcResult<pb::Node> {
+    async fn update_node(
+        &self,
+        request: Request<pb::UpdateNodeRequest>,
+    ) -> RpcResult<pb::UpdateNodeResponse> {
         let before = self.view();
         let node = self.dated(self.rewrite_node(request.into_inner()).await)?.into_inner();
         let warnings = stores::drain_warnings(&before, &self.view(), &node.id);
-        Ok(skep_wire::with_warnings(node, &warnings))
+        answer(Ok(pb::UpdateNodeResponse { node: Some(node), warnings }))
     }
 
-    async fn remove_node(&self, request: Request<pb::RemoveNodeRequest>) -> RpcResult<pb::Removed> {
-        let request = request.into_inner();
-        let find = |view: &'_ View, name: &str| -> Result<(Id<_>, String)> {
-            view.find_node(name).map(|node| (node.id, node.description.hostname.clone()))
-        };
-        crate::roles::wait_until_unseated(&self.0.group, &request.id).await;
-        let force = if request.force { Force::Yes } else { Force::No };
-        let admit = |view: &'_ View, id| admit_remove_node(view, id, force);
-        let before = self.view();
-        let removed = answer(self.0.remove(&request.id, find, admit).await)?.into_inner();
-        let warnings =
-            removed.id.parse().map(|id| skep_manager_core::sole_data_warnings(&before, id));
-        Ok(skep_wire::with_warnings(removed, &warnings.unwrap_or_default()))
+    async fn remove_node(
+        &self,
+        request: Request<pb::RemoveNodeRequest>,
+    ) -> RpcResult<pb::RemoveNodeResponse> {
+        answer(self.0.remove_node(request.get_ref()).await)
     }
 
     async fn create_secret(&self, request: Request<pb::SecretSpec>) -> RpcResult<pb::Created> {
@@ -521,8 +518,11 @@ impl pb::control_server::Control for Control {
         self.dated(Ok(pb::ListNetworksResponse { networks }))
     }
 
-    async fn remove_network(&self, request: Request<pb::ByName>) -> RpcResult<pb::Removed> {
-        answer(self.0.remove_network(request).await)
+    async fn remove_network(
+        &self,
+        request: Request<pb::RemoveNetworkRequest>,
+    ) -> RpcResult<pb::Removed> {
+        answer(self.0.remove_network(request.get_ref()).await)
     }
 
     async fn put_image(
@@ -535,9 +535,8 @@ impl pb::control_server::Control for Control {
     async fn remove_image(&self, request: Request<pb::ByName>) -> RpcResult<pb::Removed> {
         let name = request.into_inner().name;
         let find = |view: &'_ View, name: &str| -> Result<(Id<_>, String)> {
-            let image = view.image_named(name);
-            let missing = || Error::not_found(format!("No such image: {name}"));
-            image.map(|image| (image.id, image.name.clone())).ok_or_else(missing)
+            let image = view.image_named(name).ok_or_else(|| Error::no_such_image(name))?;
+            Ok((image.id, image.name.clone()))
         };
         answer(self.0.remove(&name, find, admit_remove_image).await)
     }
@@ -546,8 +545,7 @@ impl pb::control_server::Control for Control {
         &self,
         request: Request<pb::DeployStackRequest>,
     ) -> RpcResult<pb::DeployStackResponse> {
-        let (metadata, _, request) = request.into_parts();
-        self.0.deploy_from(&metadata, request, None).await
+        answer(Box::pin(self.0.deploy_from(request.into_inner())).await)
     }
 
     async fn remove_stack(

@@ -1,16 +1,13 @@
 //! The `Revisions` service.
 
-use skep_api::{
-    Error, ErrorKind, IdGen, Provenance, Records, Reference, Result, ServiceSpec, excerpt,
-};
+use skep_api::{Error, ErrorKind, IdGen, Provenance, Reference, Result, ServiceSpec, excerpt};
 use skep_manager_core::revision::{self, Choice, Difference, History, Pruned, StackRevision};
-use skep_manager_core::{Action, Change, Occasion, Prune, View, pinned_digest};
+use skep_manager_core::{Change, Plan, Prune, View, WriteKind, pinned_digest};
 use skep_wire::pb;
-use tonic::metadata::MetadataMap;
-use tonic::{Request, Response};
+use tonic::Request;
 
+use super::admission::Commit;
 use super::image::Found;
-use super::losses::effects;
 use super::write::action;
 use super::{Control, Inner, pruned};
 use crate::images::fetch_unnamed;
@@ -21,32 +18,25 @@ use crate::response::{RpcResult, answer};
 const DIFFERENCES_MAX: usize = 100;
 const VALUE_CHARS_MAX: usize = 300;
 
-/// The actions of a rollback, and its warnings.
-type Outcome = (Vec<Action>, Vec<String>);
-
-#[skep_async_impl::async_impl]
-impl pb::revisions_server::Revisions for Control {
-    async fn list_revisions(
+impl Control {
+    pub(crate) async fn list_revisions(
         &self,
         request: Request<pb::ByName>,
     ) -> RpcResult<pb::ListRevisionsResponse> {
         let control = self.current_for_caller(request.extensions(), "ListRevisions").await?;
-        let (listed, records) = Box::pin(control.0.list_revisions(&request.get_ref().name)).await;
-        let mut response = Response::new(listed);
-        answer(skep_wire::attach_records(response.metadata_mut(), &records))?;
-        Ok(response)
+        answer(Ok(Box::pin(control.0.list_revisions(&request.get_ref().name)).await))
     }
 
-    async fn restore_revision(
+    pub(crate) async fn restore_revision(
         &self,
         request: Request<pb::RestoreRevisionRequest>,
     ) -> RpcResult<pb::RestoreRevisionResponse> {
         let control = self.current_for_caller(request.extensions(), "RollbackStack").await?;
-        let this = control.0.announcing(request.metadata())?;
-        this.respond(Box::pin(this.restore_revision(request.get_ref())).await.map(Response::new))
+        let this = control.0.offering_shell(request.get_ref().offers_shell);
+        answer(Box::pin(this.restore_revision(request.get_ref())).await)
     }
 
-    async fn confirm_rollback(
+    pub(crate) async fn confirm_rollback(
         &self,
         request: Request<pb::ByName>,
     ) -> RpcResult<pb::ConfirmRollbackResponse> {
@@ -55,7 +45,7 @@ impl pb::revisions_server::Revisions for Control {
         answer(confirmed.map(|()| pb::ConfirmRollbackResponse::default()))
     }
 
-    async fn record_build(
+    pub(crate) async fn record_build(
         &self,
         request: Request<pb::RecordBuildRequest>,
     ) -> RpcResult<pb::RecordBuildResponse> {
@@ -65,52 +55,43 @@ impl pb::revisions_server::Revisions for Control {
 }
 
 impl Inner {
-    /// Deploys a stack, with the provenance in the call's `metadata`.
+    /// Deploys a stack for a client.
     pub(super) async fn deploy_from(
         &self,
-        metadata: &MetadataMap,
         request: pb::DeployStackRequest,
-        expires: Option<&str>,
-    ) -> RpcResult<pb::DeployStackResponse> {
-        let sent = skep_wire::records_of(metadata).and_then(|it| it.get::<Provenance>());
-        let sent = sent
-            .map(Option::unwrap_or_default)
-            .and_then(|it| Provenance::new(it.commit, it.message));
-        let this = Self { provenance: answer(sent)?.into_inner(), ..self.announcing(metadata)? };
+    ) -> Result<pb::DeployStackResponse> {
+        let expires = request.expires.clone();
+        if expires.is_some() {
+            crate::timekeeper::catch_up(&self.group).await;
+        }
+        let provenance = Provenance::new(request.commit.clone(), request.message.clone())?;
+        let this = Self { provenance, ..self.offering_shell(request.offers_shell) };
         let tried = if request.dry_run { request.services.clone() } else { Vec::new() };
-        let done = Box::pin(async {
-            let done = this.deploy(request, expires, &skep_manager_core::admit_stack).await?;
-            for spec in tried {
-                this.check_binds(&ServiceSpec::try_from(spec)?).await?;
-            }
-            Ok::<_, Error>(done)
-        });
-        let done = done.await;
-        this.respond(done.map(Response::new))
+        let done =
+            this.deploy(request, expires.as_deref(), &skep_manager_core::admit_stack).await?;
+        for spec in tried {
+            this.check_binds(&ServiceSpec::try_from(spec)?).await?;
+        }
+        Ok(done)
     }
 
-    /// The records of the revisions that `changes` create.
-    pub(super) fn new_revisions(&self, view: &View, changes: &[Change]) -> Vec<Change> {
-        let origin = (self.by.name.as_str(), &self.provenance, self.group.reader().clock.now());
-        revision::record(view, changes, origin, &pruned_in(view))
-    }
-
-    async fn list_revisions(&self, stack: &str) -> (pb::ListRevisionsResponse, Records) {
+    async fn list_revisions(&self, stack: &str) -> pb::ListRevisionsResponse {
         let view = self.view();
         let history = History::of(&view, stack, &pruned_in(&view));
-        let entries = Vec::from_iter(history.entries());
+        let (entries, setbacks) = (Vec::from_iter(history.entries()), history.setbacks());
         let mut response = pb::ListRevisionsResponse::default();
         for (index, entry) in entries.iter().enumerate() {
             let mut row = row(&history, entry, entries.get(index + 1).copied());
             row.at_ns = view.date_of_past(entry.at).as_nanos();
+            let number = index as u32 + 1;
+            row.has_failed = setbacks.failed.contains(&number);
+            row.is_rolled_back = setbacks.rolled_back.contains(&number);
             if let Err(error) = self.try_rollback(stack, &entry.id).await {
                 row.refusal = error.message;
             }
             response.revisions.push(row);
         }
-        let mut records = Records::default();
-        records.put(&history.setbacks());
-        (response, records)
+        response
     }
 
     async fn restore_revision(
@@ -123,39 +104,38 @@ impl Inner {
         let Choice { revision, is_repeated, notes, .. } = history.choose(&request.revision)?;
         let id = &revision.id;
         let prune = if request.prune { Prune::Remove } else { Prune::Keep };
-        let admit = |view: &View, ids: &mut IdGen| -> Result<(Vec<Change>, Outcome)> {
-            let (mut changes, mut outcome) = self.admit_rollback(view, stack, id, prune, ids)?;
-            if is_repeated && outcome.0.is_empty() {
+        let mut draft = |view: &View, ids: &mut IdGen| -> Result<Plan> {
+            let mut plan = self.draft_rollback(view, stack, id, prune, ids)?;
+            if is_repeated && plan.actions.is_empty() {
                 let history = History::of(view, stack, &pruned_in(view));
-                (changes, outcome.0) = history.admit_completion(ids)?;
+                (plan.changes, plan.actions) = history.admit_completion(ids)?;
             }
-            Ok((changes, outcome))
+            Ok(plan)
         };
-        let (changes, mut outcome) = self.admitted(&admit)?;
-        let queues = self.check_subscriptions(&view, &changes).await;
-        self.group.check_proposal(changes.clone())?;
-        let first = (!request.dry_run).then(|| self.announce(&changes, Occasion::Update, &queues));
-        let images = self.fetch_restored_images(changes).await?;
-        let mut response = pb::RestoreRevisionResponse::default();
-        if let Some(warnings) = first.flatten() {
-            response.warnings = warnings;
-            return Ok(response);
+        // The images to fetch and the note in the history follow from a plan.
+        let (mut found, kind) = (Found::default(), WriteKind::Services);
+        let mut plan = self.submit(&mut found, kind, Commit::Never, &mut draft).await?;
+        let images = self.fetch_restored_images(std::mem::take(&mut plan.changes)).await?;
+        if Commit::of(request.dry_run, request.losses_first).defers(&plan) {
+            return Ok(pb::RestoreRevisionResponse { losses: plan.losses, ..Default::default() });
         } else if !request.dry_run {
-            if !outcome.0.is_empty() {
+            if !plan.actions.is_empty() {
                 self.amend_history(stack, |it| it.announce_rollback(id, &request.revision)).await?;
             }
             let provenance = history.rollback_provenance(revision, &request.revision);
-            outcome = Self { provenance, ..self.clone() }.write(admit).await?;
+            let writer = Self { provenance, ..self.clone() };
+            plan = writer.submit(&mut found, kind, Commit::Always, &mut draft).await?;
             if is_repeated {
                 // A client that never confirms could otherwise never go further back.
                 self.confirm_rollback(stack).await?;
             }
         }
-        response.id.clone_from(id);
-        response.actions = outcome.0.iter().map(action).collect();
-        response.warnings =
-            notes.into_iter().chain(outcome.1).chain(queues).chain(images).collect();
-        Ok(response)
+        Ok(pb::RestoreRevisionResponse {
+            id: id.clone(),
+            actions: plan.actions.iter().map(action).collect(),
+            warnings: [notes, plan.warnings, plan.losses, images].concat(),
+            ..Default::default()
+        })
     }
 
     async fn confirm_rollback(&self, stack: &str) -> Result<()> {
@@ -181,23 +161,24 @@ impl Inner {
     /// Pins a node to a revision, after the checks of a rollback of the same services.
     pub(super) async fn pin_to_revision(
         &self,
-        request: &pb::PinNodeToRequest,
+        request: &pb::PinNodeRequest,
+        wanted: &str,
     ) -> Result<pb::PinNodeResponse> {
         let view = self.view();
         let stack = match &request.stack {
             Some(stack) => stack.as_str(),
             None => revision::stack_on(&view, view.find_node(&request.node)?)?,
         };
-        let id = History::of(&view, stack, &pruned_in(&view)).find(&request.revision)?.id.clone();
+        let id = History::of(&view, stack, &pruned_in(&view)).find(wanted)?.id.clone();
         let draft = |view: &View, ids: &mut IdGen| -> Result<_> {
             let history = History::of(view, stack, &pruned_in(view));
             let (revision, node) = (history.find(&id)?, view.find_node(&request.node)?);
             let mut rollback = history.draft_pin(revision, node, ids)?;
-            Found::default().complete(view, &*self.images, ids, &mut rollback)?;
+            self.with_admission(view, &Found::default(), |it| it.complete(view, &mut rollback))?;
             let pins = history.admit_pin(revision, node, &rollback)?;
             Ok((rollback, pins))
         };
-        let (rollback, _) = self.admitted(&draft)?;
+        let rollback = self.admitted(&draft)?;
         let images = self.fetch_restored_images(rollback).await?;
         self.write(|view, ids| {
             let (_, pins) = draft(view, ids)?;
@@ -222,10 +203,10 @@ impl Inner {
 
     /// Runs those checks of a rollback that need no registry.
     async fn try_rollback(&self, stack: &str, id: &str) -> Result<()> {
-        let admit =
-            |view: &View, ids: &mut IdGen| self.admit_rollback(view, stack, id, Prune::Keep, ids);
-        let (changes, _) = self.admitted(&admit)?;
-        self.expect_loaded_images(&changes).await
+        let mut draft =
+            |view: &View, ids: &mut IdGen| self.draft_rollback(view, stack, id, Prune::Keep, ids);
+        let plan = self.plan(&Found::default(), WriteKind::Services, &mut draft)?;
+        self.expect_loaded_images(&plan.changes).await
     }
 
     async fn expect_loaded_images(&self, changes: &[Change]) -> Result<()> {
@@ -252,25 +233,23 @@ impl Inner {
         }
     }
 
-    fn admit_rollback(
+    fn draft_rollback(
         &self,
         view: &View,
         stack: &str,
         id: &str,
         prune: Prune,
         ids: &mut IdGen,
-    ) -> Result<(Vec<Change>, Outcome)> {
+    ) -> Result<Plan> {
         let history = History::of(view, stack, &pruned_in(view));
-        let (mut changes, actions, mut notes) =
+        let (mut changes, actions, warnings) =
             history.admit_rollback(history.find(id)?, prune, ids)?;
-        Found::default().complete(view, &*self.images, ids, &mut changes)?;
         pruned::record(&self.view(), stack, &mut changes);
-        notes.extend(effects(view, &changes, Occasion::Update));
         if changes.is_empty() && self.stack.is_none() {
             let origin = (self.by.name.as_str(), &self.provenance, self.group.reader().clock.now());
             changes = history.record_reset(id, origin);
         }
-        Ok((changes, (actions, notes)))
+        Ok(Plan { actions, warnings, ..Plan::from(changes) })
     }
 
     async fn record_build(

@@ -26,9 +26,8 @@ const SAVE_BYTES_MIN: u64 = 1 << 20;
 /// An image that a service has or had, and the login for its registry.
 pub(super) type Code = (String, Option<SecretBytes>);
 
-#[skep_async_impl::async_impl]
-impl pb::sources_server::Sources for Control {
-    async fn get_sources(
+impl Control {
+    pub(crate) async fn get_sources(
         &self,
         request: Request<pb::GetSourcesRequest>,
     ) -> RpcResult<pb::ServiceSources> {
@@ -38,17 +37,6 @@ impl pb::sources_server::Sources for Control {
             control.0.get_sources(&service, &code_of(&service)).await
         };
         answer(Box::pin(read).await)
-    }
-
-    async fn save_sources(
-        &self,
-        request: Request<pb::SaveSourcesRequest>,
-    ) -> RpcResult<pb::SaveSourcesResponse> {
-        let control = self.current_for_caller(request.extensions(), "SaveSources").await?;
-        let pb::SaveSourcesRequest { service, base, write, remove } = request.into_inner();
-        let mut edit = pb::SaveProjectRequest::default();
-        (edit.service, edit.base, edit.write, edit.remove) = (service, base, write, remove);
-        answer(control.save(edit).await)
     }
 }
 

@@ -94,7 +94,7 @@ impl Routes {
                 };
                 own.fallback(refusal).layer(from_fn(local))
             }
-            ServedRole::Locked => own.fallback(|| refuse(locked())).layer(from_fn(local)),
+            ServedRole::Locked => own.fallback(|| refuse(Error::locked())).layer(from_fn(local)),
             ServedRole::Worker { logs, delayed } => {
                 let refusal = move || {
                     let hint = delayed.borrow().as_ref().map(|cause| match &cause.hint {
@@ -180,6 +180,9 @@ impl Routes {
             let json = [(header::CONTENT_TYPE, "application/json")];
             return (StatusCode::FORBIDDEN, json, body).into_response();
         }
+        if let Err(error) = skep_wire::check_protocol(request.uri().path()) {
+            return refuse(error).await;
+        }
         request.extensions_mut().insert(caller);
         request.extensions_mut().insert(client.remote.clone());
         let docker = || self.docker_to(caller, &client.remote);
@@ -236,9 +239,4 @@ pub fn no_swarm() -> Error {
         "This node is not a swarm manager. Use \"skep swarm init\" or \"skep swarm join\" to connect \
          this node to swarm and try again.",
     )
-}
-
-/// Their error on a locked manager.
-pub(crate) fn locked() -> Error {
-    skep_api::ErrorCode::Locked.error(&[])
 }

@@ -31,7 +31,7 @@ pub(crate) async fn status(
     State(api): State<Api>,
     Query(Wanted { service }): Query<Wanted>,
 ) -> Result<Json<Value>, Failure> {
-    let response = api.rollouts().get_rollout(pb::GetRolloutRequest { service }).await;
+    let response = api.stacks().get_rollout(pb::GetRolloutRequest { service }).await;
     Ok(shown(response.map_err(refused)?.get_ref()))
 }
 
@@ -39,12 +39,16 @@ pub(crate) async fn act(
     State(api): State<Api>,
     Json(act): Json<Act>,
 ) -> Result<Json<Value>, Failure> {
-    let mut rollouts = api.rollouts();
+    let mut rollouts = api.stacks();
     let response = match act {
         Act::Promote { service, force } => {
             rollouts.promote_rollout(pb::PromoteRolloutRequest { service, force }).await
         }
-        Act::Abort { service } => rollouts.abort_rollout(pb::AbortRolloutRequest { service }).await,
+        Act::Abort { service } => {
+            let request = pb::AbortRolloutRequest { service, ..Default::default() };
+            let done = rollouts.abort_rollout(request).await;
+            done.map(|response| response.map(|it| it.rollout.unwrap_or_default()))
+        }
     };
     Ok(shown(response.map_err(refused)?.get_ref()))
 }

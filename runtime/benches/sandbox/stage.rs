@@ -77,7 +77,7 @@ pub(crate) fn guest(name: &str) -> PathBuf {
 pub(crate) fn plan(name: &str, output: Arc<dyn Output>) -> Plan {
     let grant = Grant { args: vec![name.to_owned()], ..Grant::default() };
     let network = Arc::<Nowhere>::default();
-    Plan { grant, files: Vec::new(), dirs: Vec::new(), network, output, tracer: None }
+    Plan::new(grant, network, output)
 }
 
 /// This process's PSS, in KB.

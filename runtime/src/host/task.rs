@@ -1,13 +1,16 @@
 //! The state that the instances of one task share.
 
+use std::mem::take;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 use skep_api::variables::SKEP_ENTRY_SCRIPT;
-use skep_api::{Limits, WorkloadKind};
+use skep_api::{Grant, Limits, WorkloadKind};
 use skep_executor::Account;
+use skep_outbound::Pool;
+use skep_runtime_base::MemoryBudget;
 use tokio_util::sync::CancellationToken;
 
 use crate::StartError;
@@ -17,14 +20,13 @@ use crate::host::files::Tree;
 use crate::host::http::AppHandler;
 use crate::host::lifecycle::StopSignals;
 use crate::host::network::listener::ListenerCloser;
-use crate::host::outbound::{Destinations, Pool};
+use crate::host::outbound::Destinations;
 use crate::host::profile::Profiler;
 use crate::host::scope::Scope;
 use crate::host::sockets::SocketQuota;
 use crate::host::stdio::{LogThrottle, Streams};
 use crate::host::stores::redis::with_redis;
-use crate::limits::memory::MemoryBudget;
-use crate::{ImageFiles, Network, Output, Plan, PlanExtension, PlanFile, Tracer};
+use crate::{ImageFiles, Network, Output, Plan, PlanFile, Tracer};
 
 /// A started plan.
 #[derive(Clone)]
@@ -49,7 +51,7 @@ pub(crate) struct Task {
     #[cfg(feature = "mqtt")]
     pub(crate) has_client_id_notice: Arc<AtomicBool>,
     #[cfg(feature = "mqtt")]
-    pub(crate) client_ids: Arc<crate::host::mqtt::ClientIds>,
+    pub(crate) client_ids: Arc<skep_mqtt::ClientIds>,
     pub(crate) profiler: Arc<Profiler>,
     pub(crate) throttle: LogThrottle,
     pub(crate) stops: StopSignals,
@@ -57,7 +59,19 @@ pub(crate) struct Task {
     pub(crate) loaded: CancellationToken,
     pub(crate) open_stdin: bool,
     pub(crate) instance_reuse: Option<bool>,
-    pub(crate) extension: PlanExtension,
+    /// Its grant, whose arguments, variables and directory have moved to the fields above.
+    pub(crate) grant: Grant,
+    /// This field and the next nine are those of its [`Plan`].
+    pub(crate) interpreter: Option<WorkloadKind>,
+    pub(crate) stores: Option<Arc<dyn skep_storage::Stores>>,
+    pub(crate) blobs: Option<Arc<dyn crate::Blobs>>,
+    pub(crate) telemetry: Option<Arc<dyn crate::Telemetry>>,
+    pub(crate) console: Option<Arc<dyn crate::Console>>,
+    pub(crate) layer: Option<Arc<crate::WritableLayer>>,
+    pub(crate) snapshot: Option<Arc<crate::Snapshot>>,
+    pub(crate) snapshot_modules: Option<Vec<u32>>,
+    pub(crate) entry_script: Option<Arc<(skep_api::EntryScript, crate::ShellCode)>>,
+    _image_owner: Option<Arc<dyn std::any::Any + Send + Sync>>,
     /// The secrets and configs, which are also variables.
     pub(crate) files: Arc<[PlanFile]>,
     /// Set by the HTTP trigger, and shared by the views of an app's components.
@@ -82,34 +96,34 @@ struct Listeners {
 impl Task {
     pub(crate) fn new(
         plan: Plan,
-        extension: PlanExtension,
         account: Arc<Account>,
         memory: Arc<MemoryBudget>,
         stops: StopSignals,
     ) -> Result<Self, StartError> {
         let mut grant = plan.grant;
-        if let Some(console) = &extension.console {
+        if let Some(console) = &plan.console {
             name_terminal(&**console, &mut grant.env);
         }
-        let cwd = if grant.cwd.is_empty() { "/".to_owned() } else { grant.cwd };
+        grant.env.retain(|(name, _)| name != SKEP_ENTRY_SCRIPT);
+        let cwd = if grant.cwd.is_empty() { "/".to_owned() } else { take(&mut grant.cwd) };
         let mut tree = Tree::new(plan.files.clone(), plan.dirs, &cwd)?;
-        tree.add_ports(&extension.grant.devices, &plan.network)?;
-        tree.set_layer(extension.layer.clone());
-        if extension.interpreter.is_some() {
+        tree.add_ports(&grant.devices, &plan.network)?;
+        tree.set_layer(plan.layer.clone());
+        if plan.interpreter.is_some() {
             tree.overlay_mount("deps");
         }
-        let tree = tree.with_image_files("", extension.image_files.as_ref());
+        let tree = tree.with_image_files("", plan.image_files.as_ref());
         tree.charge_to(&memory);
         let sockets = SocketQuota::new(grant.limits.sockets, memory.clone());
         let mut task = Self {
-            args: grant.args,
-            env: grant.env.into_iter().filter(|(name, _)| name != SKEP_ENTRY_SCRIPT).collect(),
+            args: take(&mut grant.args),
+            env: take(&mut grant.env),
             tree: Arc::new(tree),
             cwd,
             memory,
             sockets,
             pool: Pool::new(grant.limits.sockets),
-            destinations: Arc::new(Destinations::new(&extension.grant.connections, &plan.files)),
+            destinations: Arc::new(Destinations::new(&grant.connections, &plan.files)),
             limits: grant.limits,
             account,
             network: plan.network,
@@ -126,23 +140,33 @@ impl Task {
             loaded: CancellationToken::new(),
             open_stdin: grant.open_stdin,
             instance_reuse: grant.instance_reuse,
-            streams: extension.console.as_ref().map(Streams::of).unwrap_or_default(),
+            streams: plan.console.as_ref().map(Streams::of).unwrap_or_default(),
             family: Arc::default(),
             member: None,
-            extension,
+            grant,
+            interpreter: plan.interpreter,
+            stores: plan.stores,
+            blobs: plan.blobs,
+            telemetry: plan.telemetry,
+            console: plan.console,
+            layer: plan.layer,
+            snapshot: plan.snapshot,
+            snapshot_modules: plan.snapshot_modules,
+            entry_script: plan.entry_script,
+            _image_owner: plan.image_owner,
             files: plan.files.into(),
             app_handler: Arc::default(),
             whole_tree: None,
             scope: None,
             listeners: Arc::default(),
         };
-        task.extension.stores = with_redis(&task);
+        task.stores = with_redis(&task);
         Ok(task)
     }
 
     /// Whether each instance must load an app before it serves requests.
     pub(crate) fn loads_app(&self) -> bool {
-        self.extension.interpreter == Some(WorkloadKind::Http)
+        self.interpreter == Some(WorkloadKind::Http)
     }
 
     /// The task as one component of its app sees it.
@@ -183,7 +207,7 @@ impl Task {
     ) -> Self {
         let member = Some(Arc::new(member));
         let mut child = Self { member, memory, stops, streams, open_stdin: false, ..self.clone() };
-        child.extension.grant.invoke = None;
+        child.grant.invoke = None;
         child
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use skep_api::variables::SKEP_ENTRY_SCRIPT;
 use skep_api::{EntryScript, Error, excerpt};
+use skep_runtime_base::Pipe;
 use tokio_util::sync::CancellationToken;
 
 use super::Sandbox;
@@ -17,7 +18,7 @@ use crate::host::task::Task;
 use crate::trigger::http::{Handler, Visit};
 use crate::{
     Child, ChildRequest, Component, Connection, FileTree, Inbox, Listener, Network, NetworkError,
-    Outcome, Pipe, ShellCode,
+    Outcome, ShellCode,
 };
 
 /// How long a program of an entry script may listen before it is taken for another server. One that
@@ -95,7 +96,7 @@ async fn find_directory(task: &Task, path: &str) -> Result<String, Error> {
 /// Runs the task's entry script until it reaches the server. The result keeps the script's background
 /// jobs running. An error is the task's outcome.
 pub(super) async fn run_entry_script(task: &Task) -> Result<Option<Child>, Outcome> {
-    let Some((script, shell)) = task.extension.entry_script.as_deref() else { return Ok(None) };
+    let Some((script, shell)) = task.entry_script.as_deref() else { return Ok(None) };
     let name = excerpt(script.command.first().map_or("", String::as_str));
     let server = excerpt(&script.server.first().map(|words| words.join(" ")).unwrap_or_default());
     let (handed_over, has_server) = (CancellationToken::new(), !script.server.is_empty());

@@ -4,7 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use skep_api::{Bytes, Grant, Limits, WorkloadKind};
-use skep_runtime::{Component, Outcome, Pipe};
+use skep_runtime::{Component, Outcome};
+use skep_runtime_base::Pipe;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::bench::{Bench, CLIENT, LIMIT, Stage, digest};
@@ -39,7 +40,7 @@ fn compile_c_program() {
 async fn run(bench: &Bench, name: &str, args: &[&str], stage: Stage) -> (Outcome, String) {
     let component = prepare(bench, name).await;
     let output = stage.output.clone();
-    let sandbox = bench.runtime.start(&component, stage.plan(name, args)).unwrap();
+    let sandbox = bench.start_code(&component, stage.plan(name, args));
     let outcome = tokio::time::timeout(LIMIT, sandbox.wait()).await.expect("it ends");
     (outcome, output.text())
 }
@@ -49,7 +50,7 @@ async fn a_third_party_web_server_responds() {
     let bench = Bench::new();
     let component = prepare(&bench, "http.wasm").await;
     assert_eq!(component.kind(), WorkloadKind::Http);
-    let sandbox = bench.runtime.start(&component, Stage::default().plan("http", &[])).unwrap();
+    let sandbox = bench.start_code(&component, Stage::default().plan("http", &[]));
     let sandbox = std::sync::Arc::new(sandbox);
     let (mut near, far) = Pipe::pair();
     let serving = sandbox.clone();

@@ -12,7 +12,6 @@ mod structure;
 mod suites;
 mod targets;
 mod tidy;
-mod typed_codec;
 mod typed_errors;
 mod typed_state;
 mod variables;

@@ -13,7 +13,7 @@ use skep_api::{
 use skep_images::RunnableImage;
 use skep_runtime::{
     Child, ChildRequest, ConfinedImage, ConfinedRequestPermit, ConfinedSandbox, FileTree, HttpBody,
-    Outcome, Plan, PlanExtension, SandboxStats, Snapshot, TenantRuntime,
+    Outcome, Plan, SandboxStats, Snapshot, TenantRuntime,
 };
 use skep_worker_core::Usage;
 
@@ -47,7 +47,7 @@ impl Sandboxes {
     ) -> Result<Box<dyn Ready>, Error> {
         let (name, tenant) = (&task.grant.image, self.tenants.get(tenant));
         let image = self.images.runnable(name).await?;
-        let missing = || Error::not_found(format!("No such image: {name}"));
+        let missing = || Error::no_such_image(name);
         let kind = self.images.workload(name).ok_or_else(missing)?.kind;
         let kind = image.defaults.interpreter_kind(&task.grant).unwrap_or(kind);
         let (began, mut parts) = (clock::now(), Vec::new());
@@ -99,14 +99,10 @@ impl Ready for Prepared {
         self.image.defaults.is_interpreter() && self.kind().takes_requests()
     }
 
-    fn start(
-        &self,
-        mut plan: Plan,
-        mut extension: PlanExtension,
-    ) -> Result<Arc<dyn Running>, Error> {
-        super::plan::apply_image(&self.image, &mut plan, &mut extension)?;
-        extension.snapshot.clone_from(&self.snapshot);
-        Ok(Arc::new(self.tenant.start(self.code.clone(), plan, extension)?))
+    fn start(&self, mut plan: Plan) -> Result<Arc<dyn Running>, Error> {
+        super::plan::apply_image(&self.image, &mut plan)?;
+        plan.snapshot.clone_from(&self.snapshot);
+        Ok(Arc::new(self.tenant.start(self.code.clone(), plan)?))
     }
 }
 

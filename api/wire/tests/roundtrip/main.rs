@@ -1,7 +1,7 @@
 //! Messages survive a round trip, and no input makes the reader panic.
 
-mod codec;
 mod mesh_ping;
+mod node_job;
 mod packed;
 mod redact;
 mod request_limits;
@@ -10,7 +10,6 @@ mod secrecy;
 mod status;
 mod strategies;
 mod unary;
-mod warnings;
 
 use std::fmt::Debug;
 

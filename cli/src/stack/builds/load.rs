@@ -54,7 +54,7 @@ pub(super) async fn load_all(
         let (line, digest) = load(client, &tag, artifact, unchanged).await?;
         let mut request = pb::RecordBuildRequest::default();
         (request.stack, request.name, request.digest) = (stack.to_owned(), tag.clone(), digest);
-        match client.revisions().record_build(request).await {
+        match client.stacks().record_build(request).await {
             Ok(recorded) => drop(pinned.insert(tag, recorded.into_inner().pinned)),
             // A node that is not a manager loads images too.
             Err(status) if stack.is_empty() => {}
@@ -138,7 +138,7 @@ async fn load(
 /// The node's image of that name. The upload reports any error.
 pub(super) async fn loaded_image(client: &Client, tag: &str) -> Option<pb::Image> {
     let request = pb::ImageByName { name: tag.to_owned(), force: false };
-    client.node().get_image(request).await.ok().map(tonic::Response::into_inner)
+    client.node().get_image(request).await.ok()?.into_inner().image
 }
 
 fn has_content(image: &pb::Image, artifact: &Artifact) -> bool {

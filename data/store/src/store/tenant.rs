@@ -9,14 +9,16 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Mode, OFlags};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use skep_runtime::{Pipe, StoreResult, TenantRuntime};
+use skep_runtime_base::Pipe;
+use skep_storage::StoreResult;
 use skep_wal::StoreFile;
 use skep_wire::pb;
 
 use super::Entry;
-use super::remote::{Options, exchange, from_wire, read, write};
+use super::remote::{exchange, from_wire, read, write};
 use super::sql::Session;
 use crate::call::{Request, Response, failed};
+use crate::host::TenantRuntime;
 use crate::sqlite::checkpoints::{Copied, Setting};
 use crate::sqlite::connections::CLOSED;
 use crate::sqlite::{Durability, StoreContext};
@@ -88,9 +90,7 @@ pub(crate) async fn call(
     };
     // The settings are read after connecting, so that `hold_checkpoints` cannot miss the process.
     announce(&mut pipe, &Purpose::Call(Settings::of(store), limits)).await?;
-    let options = Options::with_state(session.state);
-    let (response, state) = exchange(&mut pipe, Some(request), options).await.map_err(ended)?;
-    session.state = state.unwrap_or(session.state);
+    let response = exchange(&mut pipe, request, &mut session.state).await.map_err(ended)?;
     session.pipe = Some(pipe);
     session.in_transaction = response.in_transaction;
     from_wire(response)
@@ -181,6 +181,6 @@ pub(crate) async fn receive<T: DeserializeOwned>(pipe: &mut Pipe) -> io::Result<
     Ok(serde_json::from_slice(&json)?)
 }
 
-fn ended(_: io::Error) -> skep_runtime::StoreError {
+fn ended(_: io::Error) -> skep_storage::StoreError {
     failed("the store's process exited; the call may have taken effect")
 }

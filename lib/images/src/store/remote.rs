@@ -78,7 +78,7 @@ impl ImageStore {
                 index.names.get(&known).is_some_and(|target| target.origin == Origin::Pulled)
             });
         let Some(remote) = inner.remote_name(&name).filter(|_| pulled || local.is_none()) else {
-            let digest = local.ok_or_else(|| no_such_image(&name.to_string()))?;
+            let digest = local.ok_or_else(|| no_such_image(name.to_string()))?;
             let image = resolved(&name, digest, index.workload(digest));
             return Ok(Resolution { image, stale: None });
         };
@@ -168,9 +168,9 @@ impl ImageStore {
         let Some(remote) = self.inner.remote_name(&name) else {
             let index = self.inner.index();
             let digest = self.inner.find_name(&index, &name);
-            let digest = digest.ok_or_else(|| no_such_image(&name.to_string()))?;
+            let digest = digest.ok_or_else(|| no_such_image(name.to_string()))?;
             if !self.inner.is_intact(digest).await {
-                return Err(no_such_image(&name.to_string()));
+                return Err(no_such_image(name.to_string()));
             }
             return self.inner.info(digest);
         };
@@ -204,7 +204,7 @@ impl ImageStore {
     ) -> Result<Digest, ImageError> {
         let name = ImageName::parse(name)?;
         let digest = self.inner.find_name(&self.inner.index(), &name);
-        let digest = digest.ok_or_else(|| no_such_image(&name.to_string()))?;
+        let digest = digest.ok_or_else(|| no_such_image(name.to_string()))?;
         let remote = self.inner.remote_name(&name);
         let remote = remote.ok_or_else(|| ImageError::NoRegistry(name.to_string()))?;
         Box::pin(self.inner.push(&remote, digest, auth, progress)).await
@@ -350,7 +350,7 @@ impl Inner {
     ) -> Result<ImageInfo, ImageError> {
         let index = self.index();
         let image = index.images.get(&Key(digest)).cloned();
-        let image = image.ok_or_else(|| no_such_image(&name.to_string()))?;
+        let image = image.ok_or_else(|| no_such_image(name.to_string()))?;
         if let Some((tagged, origin)) = self.name_to_set(name)
             && index
                 .names
@@ -362,7 +362,7 @@ impl Inner {
                 inner.change(|index| {
                     // It may have been removed since, together with its blobs.
                     if !index.images.contains_key(&Key(digest)) {
-                        return Err(no_such_image(&shown));
+                        return Err(no_such_image(shown));
                     }
                     index.add(digest, image, Some((tagged, origin)))
                 })

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{App, AppComponent, Device, ImageContent, Service, ServiceSpec};
+use skep_api::{App, AppComponent, ImageContent, Service, ServiceSpec};
 
 use crate::query::constraint::all_hold;
 use crate::query::devices;
@@ -57,7 +57,7 @@ pub fn excluded_imports_warning(
     spec: &ServiceSpec,
     imports: &[String],
 ) -> Option<String> {
-    if spec.task.placement.constraints.is_empty() && Device::of(spec).is_empty() {
+    if spec.task.placement.constraints.is_empty() && spec.options().devices.is_empty() {
         return None;
     }
     let (_, excluded) = split_by_availability(view, spec, imports);
@@ -112,10 +112,10 @@ fn split_by_availability<'a>(
     let names: BTreeSet<_> = names.iter().map(String::as_str).collect();
     let mut anywhere = BTreeSet::<&str>::new();
     let mut eligible: Option<BTreeSet<&str>> = None;
-    let ports = Device::of(spec);
+    let ports = &spec.options().devices;
     for node in view.nodes() {
         let provided = Vec::from_iter(names.iter().copied().filter(|it| node.description.has(it)));
-        if all_hold(spec, node) && devices::missing(node, &ports).is_none() {
+        if all_hold(spec, node) && devices::missing(node, ports).is_none() {
             eligible.get_or_insert_default().extend(provided.iter().copied());
         }
         anywhere.extend(provided);

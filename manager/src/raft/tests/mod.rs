@@ -33,7 +33,7 @@ struct NoImages;
 #[tonic::async_trait]
 impl ResolveImage for NoImages {
     async fn resolve(&self, image: &str, _: Option<&SecretBytes>) -> Result<ResolvedImage> {
-        Err(Error::not_found(format!("No such image: {image}")))
+        Err(Error::no_such_image(image))
     }
 
     fn known(&self, _: &str) -> Option<Workload> {

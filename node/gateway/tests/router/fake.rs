@@ -7,6 +7,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use skep_wire::pb;
 use skep_wire::pb::control_server::{Control, ControlServer};
+use skep_wire::pb::local_node_server::{LocalNode, LocalNodeServer};
 use skep_wire::pb::node_control_server::{NodeControl, NodeControlServer};
 use tokio_stream::Stream;
 use tonic::transport::{Channel, Endpoint, Server};
@@ -70,7 +71,8 @@ impl Fake {
         let incoming = tokio_stream::once(Ok::<_, std::io::Error>(server));
         let server = Server::builder()
             .add_service(ControlServer::new(self.clone()))
-            .add_service(NodeControlServer::new(self));
+            .add_service(NodeControlServer::new(self.clone()))
+            .add_service(LocalNodeServer::new(self));
         tokio::spawn(server.serve_with_incoming(incoming));
         let mut client = Some(client);
         Endpoint::from_static("http://fake").connect_with_connector_lazy(tower::service_fn(
@@ -141,7 +143,7 @@ impl Fake {
         Ok(self.root.clone())
     }
 
-    fn update_node(&self, asked: pb::UpdateNodeRequest) -> Result<pb::Node, Status> {
+    fn update_node(&self, asked: pb::UpdateNodeRequest) -> Result<pb::UpdateNodeResponse, Status> {
         let node = find("node", &self.nodes, &asked.id, |node| (&node.id, hostname(node)))?;
         let spec = asked.spec.unwrap_or_default();
         if spec.role() == pb::NodeRole::Worker {
@@ -149,17 +151,17 @@ impl Fake {
             return Err(Status::failed_precondition(text));
         }
         self.asked.note(format!("node of {}: {:?}", asked.version, spec.availability()));
-        Ok(node)
+        Ok(pb::UpdateNodeResponse { node: Some(node), warnings: Vec::new() })
     }
 
-    fn remove_node(&self, asked: pb::RemoveNodeRequest) -> Result<pb::Removed, Status> {
+    fn remove_node(&self, asked: pb::RemoveNodeRequest) -> Result<pb::RemoveNodeResponse, Status> {
         find("node", &self.nodes, &asked.id, |node| (&node.id, hostname(node)))?;
         if !asked.force {
             let text = format!("node {} is not down and can't be removed", asked.id);
             return Err(Status::failed_precondition(text));
         }
         self.asked.note(format!("remove node {}", asked.id));
-        Ok(pb::Removed::default())
+        Ok(pb::RemoveNodeResponse::default())
     }
 
     fn init_swarm(&self, asked: pb::InitSwarmRequest) -> Result<pb::InitSwarmResponse, Status> {
@@ -289,12 +291,14 @@ impl Fake {
     }
 
     fn list_images(&self, _: pb::ListImagesRequest) -> Result<pb::ListImagesResponse, Status> {
-        Ok(pb::ListImagesResponse { images: self.images.clone() })
+        Ok(pb::ListImagesResponse { images: self.images.clone(), ..Default::default() })
     }
 
-    fn get_image(&self, asked: pb::ImageByName) -> Result<pb::Image, Status> {
+    fn get_image(&self, asked: pb::ImageByName) -> Result<pb::GetImageResponse, Status> {
         let image = self.images.iter().find(|image| image.tags.contains(&asked.name)).cloned();
-        image.ok_or_else(|| Status::not_found(format!("No such image: {}", asked.name)))
+        let image =
+            image.ok_or_else(|| Status::not_found(format!("No such image: {}", asked.name)))?;
+        Ok(pb::GetImageResponse { image: Some(image), has_dockerfile: None })
     }
 
     fn list_dependents(
@@ -377,8 +381,8 @@ serves! {
         rotate_unlock_key(RotateUnlockKeyRequest) -> UnlockKey,
         get_root_ca(GetRootCaRequest) -> RootCaState,
         rotate_root_ca(RotateRootCaRequest) -> RootCaState,
-        update_node(UpdateNodeRequest) -> Node,
-        remove_node(RemoveNodeRequest) -> Removed,
+        update_node(UpdateNodeRequest) -> UpdateNodeResponse,
+        remove_node(RemoveNodeRequest) -> RemoveNodeResponse,
         list_services(ListRequest) -> ListServicesResponse,
         get_service(ByName) -> Service,
         list_tasks(ListTasksRequest) -> ListTasksResponse,
@@ -401,7 +405,7 @@ serves! {
         update_config(pb::UpdateConfigRequest) -> pb::Config,
         remove_config(pb::ByName) -> pb::Removed,
         create_network(pb::NetworkSpec) -> pb::Created,
-        remove_network(pb::ByName) -> pb::Removed,
+        remove_network(pb::RemoveNetworkRequest) -> pb::Removed,
     }
     refuses {
         explain(pb::ByName) -> pb::ExplainResponse,
@@ -431,14 +435,21 @@ serves! {
 
 serves! {
     NodeControl:
+    answers { info(InfoRequest) -> InfoResponse }
+    writes {}
+    refuses { restart(pb::RestartRequest) -> pb::RestartResponse }
+    streams {}
+}
+
+serves! {
+    LocalNode:
     answers {
-        info(InfoRequest) -> InfoResponse,
         init_swarm(InitSwarmRequest) -> InitSwarmResponse,
         join_swarm(JoinSwarmRequest) -> JoinSwarmResponse,
         leave_swarm(LeaveSwarmRequest) -> LeaveSwarmResponse,
         unlock_swarm(UnlockSwarmRequest) -> UnlockSwarmResponse,
         list_images(ListImagesRequest) -> ListImagesResponse,
-        get_image(ImageByName) -> Image,
+        get_image(ImageByName) -> GetImageResponse,
         list_volumes(ListVolumesRequest) -> ListVolumesResponse,
         list_dependents(ListDependentsRequest) -> ListDependentsResponse,
         task_usage(TaskById) -> TaskUsageResponse,
@@ -463,7 +474,11 @@ serves! {
         pull_image(pb::PullImageRequest) -> Self::PullImageStream,
         push_image(pb::PushImageRequest) -> Self::PushImageStream,
         get_volume(pb::VolumeByName) -> pb::Volume,
-        restart(pb::RestartRequest) -> pb::RestartResponse,
+        stat(pb::ArchiveLocation) -> pb::ArchiveStat,
+        export(pb::ExportArchiveRequest) -> Self::ExportStream,
+        import(Streaming<pb::ArchiveImportChunk>) -> pb::ArchiveImported,
+        stat_path(pb::ArchiveLocation) -> pb::PathStat,
+        list_local_stores(pb::ListHeldStores) -> pb::StoreFilesList,
         open_page(pb::OpenPageRequest) -> pb::OpenPageResponse,
         list_tasks_here(pb::ListTasksHereRequest) -> pb::ListTasksHereResponse,
         read_logs_here(pb::LogsRequest) -> Self::ReadLogsHereStream,
@@ -473,6 +488,7 @@ serves! {
     streams {
         PullImageStream = ImageProgress, PushImageStream = ImageProgress, SaveImagesStream = Chunk,
         GetFileStream = Chunk,
+        ExportStream = ArchiveExportChunk,
         ReadLogsHereStream = LogsMessage,
     }
 }

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use http::{Request, Response, StatusCode};
 use http_body::Body;
+use skep_runtime_base::Pipe;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio_util::task::AbortOnDropHandle;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -14,7 +15,7 @@ use super::sandbox::Task;
 use crate::confined::http::{RequestHead, ResponseHead, send_body};
 use crate::confined::protocol::Command;
 use crate::trigger::http::plain;
-use crate::{HttpBody, Pipe, REQUESTS_MAX, REQUESTS_QUEUED_MAX};
+use crate::{HttpBody, REQUESTS_MAX, REQUESTS_QUEUED_MAX};
 
 /// Like a [`Visit`](crate::Visit), for a [`ConfinedSandbox`](crate::ConfinedSandbox).
 pub struct ConfinedRequestPermit {
@@ -58,7 +59,7 @@ impl ConfinedRequestPermit {
             return Err(request);
         }
         let (mut head, body) = request.into_parts();
-        let tracer = self.task.launch.tracer.as_ref();
+        let tracer = self.task.launch.plan.tracer.as_ref();
         let traced =
             tracer.and_then(|it| it.begun(&head.method, head.uri.path(), &mut head.headers));
         let lost = || plain(StatusCode::BAD_GATEWAY, "the task was lost before it responded\n");

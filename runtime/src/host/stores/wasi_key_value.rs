@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use skep_runtime_base::Charge;
+use skep_storage::{KeyValueStore, StoreError, StoreResult};
 use wasmtime::component::{ComponentType, Lower, Resource};
 use wasmtime::{Result, StoreContextMut};
 
@@ -10,8 +12,6 @@ use crate::host::define::{Blocking, Call, Convention, call, charge, into_resourc
 use crate::host::state::{HasState, State, StoreData};
 use crate::host::task::Task;
 use crate::host::{Definitions, Interface};
-use crate::limits::memory::Charge;
-use crate::{KeyValueStore, StoreError, StoreResult};
 
 pub(in crate::host) const INTERFACES: &[Interface] = &[
     ("wasi:keyvalue/store@0.2.0-draft", store_draft),
@@ -79,7 +79,7 @@ pub(super) fn open(state: &mut State, (name,): (String,)) -> Call<StoreResult<Bu
         if task.scope.as_ref().is_some_and(|scope| !scope.key_value_stores.contains(&name)) {
             return Err(StoreError::AccessDenied);
         }
-        task.extension.stores.as_ref().ok_or(StoreError::NoSuchStore)?.open_key_value(&name).await
+        task.stores.as_ref().ok_or(StoreError::NoSuchStore)?.open_key_value(&name).await
     })
 }
 

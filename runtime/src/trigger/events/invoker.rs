@@ -8,6 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use skep_api::{CronOutcome, CronTrigger, Durations, TriggerGrant, TriggerKind, format_duration};
 use skep_executor::PANICKED;
+use skep_runtime_base::SlotShare;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
@@ -16,7 +17,6 @@ use super::instance::{Event, Instance, Target};
 use super::warnings::{self, Warnings};
 use crate::host::engine::Engines;
 use crate::host::task::Task;
-use crate::limits::slots::SlotShare;
 use crate::{Outcome, OutputStream, RequestCounts};
 
 /// A message's handler is logged if it takes longer than this, as a slow request is.
@@ -116,7 +116,7 @@ impl Invoker {
     /// The time limit starts once the instance exists, so that an event does not fail for waiting.
     async fn handle(&self, target: &Target, event: &Event, name: &str) -> Result<(), String> {
         let mut instance = instantiate(target).await?;
-        let limit = self.task.extension.grant.event_timeout;
+        let limit = self.task.grant.event_timeout;
         let patience = if self.kind == TriggerKind::Cron { CRON_STUCK_AFTER } else { STUCK_AFTER };
         let report = || {
             let hint = if limit.is_none() { "; `event_timeout` sets a limit" } else { "" };

@@ -18,6 +18,7 @@ use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
 use skep_api::{Durations, RequestOutcomes};
 use skep_executor::{Executor, JobHandle, PANICKED, contain_async};
+use skep_runtime_base::{Slot, SlotShare};
 use tokio::sync::{Semaphore, oneshot};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -43,7 +44,6 @@ use crate::host::engine::Engines;
 use crate::host::http::{AppHandler, frame_by_status};
 use crate::host::lifecycle::StopSignals;
 use crate::host::task::Task;
-use crate::limits::slots::{Slot, SlotShare};
 use crate::trigger::Running;
 use crate::{Answered, Outcome, RequestCounts};
 
@@ -111,7 +111,7 @@ pub(crate) struct Handler {
     failed: AtomicU64,
     refused: AtomicU64,
     took: Durations,
-    outcomes: crate::RequestCounter,
+    outcomes: skep_runtime_base::RequestCounter,
 }
 
 #[skep_async_impl::async_impl]
@@ -139,7 +139,7 @@ impl Running for Handler {
         self.outcomes.outcomes()
     }
 
-    fn request_counter(&self) -> Option<&crate::RequestCounter> {
+    fn request_counter(&self) -> Option<&skep_runtime_base::RequestCounter> {
         Some(&self.outcomes)
     }
 
@@ -168,7 +168,7 @@ impl Handler {
             engines,
             shares_instances: routes.targets().iter().any(Target::is_shared),
             routes,
-            static_files: Mapped::new(&task.extension.grant.static_files, &task.tree),
+            static_files: Mapped::new(&task.grant.static_files, &task.tree),
             stops: task.stops.clone(),
             task,
             open: TaskTracker::new(),
@@ -404,7 +404,7 @@ impl Handler {
         peer: SocketAddr,
     ) -> (BoxedRequest, Routed<'_>, Option<Answered>, bool) {
         let (mut parts, body) = (*request).into_parts();
-        let is_edited = self.task.extension.grant.is_edited;
+        let is_edited = self.task.grant.is_edited;
         if is_edited && let Some(response) = preview::respond(&parts, &self.task) {
             *request = Request::from_parts(parts, body);
             return (request, Routed::Response(Box::new(response)), None, false);

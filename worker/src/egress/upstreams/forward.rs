@@ -18,7 +18,8 @@ use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use skep_api::{ServerAddress, Upstream, excerpt};
 use skep_http::{ServerBuilder, Service, Upgrades, handshake, response_body};
-use skep_runtime::{HttpBody, HttpError, Pipe, ServerConnector};
+use skep_runtime::{HttpBody, HttpError, ServerConnector};
+use skep_runtime_base::Pipe;
 use skep_wire::pb;
 use tokio::time::{Instant, timeout};
 
@@ -202,7 +203,7 @@ async fn spend(task: &TaskUpstreams, entry: &Entry) -> Result<(), Refusal> {
     let managers = task.exit.outside.upstreams.managers.get().ok_or_else(uncounted)?;
     let mut request = pb::SpendRequestRequest::default();
     (request.task, request.upstream) = (task.task.to_string(), entry.grant.upstream.name.clone());
-    let refusal = match pb::loans_client::LoansClient::new(managers.clone())
+    let refusal = match pb::broker_client::BrokerClient::new(managers.clone())
         .spend_request(request)
         .await
     {

@@ -122,7 +122,7 @@ pub fn admit_command(
 }
 
 /// Refuses tasks for a service whose image only exports functions.
-pub fn admit_library(spec: &ServiceSpec) -> Result<()> {
+pub(crate) fn admit_library(spec: &ServiceSpec) -> Result<()> {
     if matches!(spec.mode, Mode::Replicated { replicas: 0 }) && spec.autoscale().is_none() {
         return Ok(());
     }
@@ -271,7 +271,7 @@ impl<'a> Places<'a> {
         let settings = view.service_settings(service);
         let has_local_data = has_volumes(&service.spec)
             || settings.mounts.iter().any(|(it, _)| matches!(it.kind, MountKind::Bind { .. }))
-            || settings.stores.values().any(|store| store.scope == Some(StoreScope::Node));
+            || settings.options.stores.values().any(|store| store.scope == Some(StoreScope::Node));
         Self { view, service, tasks, has_local_data }
     }
 

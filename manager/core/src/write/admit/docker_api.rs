@@ -25,14 +25,14 @@ impl View {
     pub fn role_of_task(&self, task: Id<Task>) -> Option<Role> {
         let task = self.task(task).filter(|task| !task.status.state.is_terminal())?;
         let service = self.service(task.service)?;
-        let own = self.task_settings(task)?.docker_api?;
-        let current = self.service_settings(service).docker_api?;
+        let own = self.task_settings(task)?.options.docker_api?;
+        let current = self.service_settings(service).options.docker_api?;
         limited_writer(self, &service.meta.stack).is_none().then_some(own.min(current))
     }
 }
 
 /// Checks a write by a user with `role` against the services that have the Docker API.
-pub fn admit_docker_api(view: &View, role: Role, changes: &[Change]) -> Result<()> {
+pub(crate) fn admit_docker_api(view: &View, role: Role, changes: &[Change]) -> Result<()> {
     changes.iter().try_for_each(|change| match change {
         Change::Create(Object::Service(next)) | Change::Update(Object::Service(next)) => {
             check_service(view, role, next)
@@ -105,7 +105,7 @@ fn check_credential(view: &View, spec: &AccessSpec) -> Result<()> {
 }
 
 fn is_granted(spec: &ServiceSpec) -> bool {
-    DockerApi::role(spec).is_some()
+    spec.options().docker_api.is_some()
 }
 
 fn lacks_option(spec: &ServiceSpec) -> bool {

@@ -12,7 +12,7 @@ pub fn bind_external(view: &View, spec: &mut ServiceSpec) -> Vec<String> {
     spec.task.component.labels.remove(ImageDefaults::LABEL);
     if server.addresses.iter().any(|address| address.host == HOST_GATEWAY_NAME)
         && spec.task.placement.constraints.is_empty()
-        && !crate::state::labels::is_local(spec)
+        && !spec.options().is_local
         && view.nodes().nth(1).is_some()
     {
         notices.push(format!(
@@ -37,7 +37,7 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<()> {
                 .hint(format!("remove the label {label}")))
         }
         (true, false) if spec.mode.is_job() => {
-            Err(Error::invalid(format!("label {label}: the job {name} would never complete"))
+            Err(Error::invalid_option(label, format!("the job {name} would never complete"))
                 .hint("use the mode `replicated` or `global`"))
         }
         (true, false) => Ok(()),

@@ -120,7 +120,10 @@ mod tests {
                 (skep_api::ImageContent::Interpreted, skep_api::Workload::new(kind, "wasip3"));
             service.workload = Some(skep_api::Workload { content, ..plain });
             assert!(crate::runs_in_shell(&service));
-            assert_eq!(crate::admit_shell_use(&view, &service).is_ok(), is_admitted);
+            assert_eq!(
+                crate::query::in_shell::admit_shell_use(&view, &service).is_ok(),
+                is_admitted
+            );
         }
     }
 

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Error, ErrorKind, PortConfig, Protocol, Result, Service};
+use skep_api::{Error, ErrorKind, PortConfig, Protocol, Result, Service, Subject};
 
 use crate::state::{Change, Key, Object, View};
 
@@ -19,7 +19,7 @@ pub const SWARM_PORTS: [(Protocol, u16); 3] = skep_api::membership::SWARM_PORTS;
 
 /// Checks the ports that `changes` add. `stack` is the scope of the caller's credential, and
 /// `ports_max` the number of ports that the swarm may publish in total.
-pub fn admit_ports(
+pub(crate) fn admit_ports(
     view: &View,
     stack: Option<&str>,
     changes: &[Change],
@@ -73,7 +73,8 @@ fn check(view: &View, stack: Option<&str>, port: &PortConfig) -> Result<()> {
         || (port.protocol == Protocol::Tcp && managers.any(|(_, own)| own.parse() == Ok(number)))
     {
         return Err(Error::invalid(format!("port {number} is reserved for traffic between nodes"))
-            .hint("publish another port"));
+            .hint("publish another port")
+            .about(Subject::Port(number)));
     }
     let Some(addr) = port.host_ip else { return Ok(()) };
     let refused = |kind, rule: &str| {
@@ -81,7 +82,8 @@ fn check(view: &View, stack: Option<&str>, port: &PortConfig) -> Result<()> {
     };
     if stack.is_some() {
         return Err(refused(ErrorKind::PermissionDenied, "swarm-wide access")
-            .hint("remove the address, or ask an administrator to publish the port"));
+            .hint("remove the address, or ask an administrator to publish the port")
+            .about(Subject::Port(number)));
     }
     Ok(())
 }

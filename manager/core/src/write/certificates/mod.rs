@@ -14,7 +14,8 @@ mod wanted;
 use std::collections::BTreeMap;
 
 use skep_api::{
-    CertificateSource, CertificateStatus, Config, Id, Item, Record, RouteCertificate, Time,
+    AssignmentItem, CertificateSource, CertificateStatus, Config, Id, Record, RouteCertificate,
+    Time,
 };
 
 pub(crate) use self::dns::check_settings;
@@ -25,7 +26,6 @@ use self::wanted::{Wanted, choice, wanted};
 pub use self::wanted::{tenant_wildcard, uses_dns};
 pub use crate::state::{AcmeAccount, DnsChallenge, LocalCa, PendingOrder};
 use crate::state::{Key, Renewal, View};
-pub use crate::write::admit::route_secret::admit_route_secrets;
 
 /// The state of the certificate of `host`, as its routes write it.
 pub fn status(view: &View, host: &str) -> CertificateStatus {
@@ -70,8 +70,10 @@ fn covered_status(view: &View, host: &str) -> Option<CertificateStatus> {
 }
 
 /// The items that carry all certificates and challenges to a node.
-pub(crate) fn assignments(view: &View) -> Vec<Item> {
-    Item::certificates(view.all::<RouteCertificate>().map(|(_, certificate)| certificate.clone()))
+pub(crate) fn assignments(view: &View) -> Vec<AssignmentItem> {
+    AssignmentItem::certificates(
+        view.all::<RouteCertificate>().map(|(_, certificate)| certificate.clone()),
+    )
 }
 
 /// The event for a written record: its kind, action, host and attributes.

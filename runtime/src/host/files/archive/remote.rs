@@ -10,11 +10,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use skep_api::{Error, ErrorKind};
+use skep_storage::PATH_MAX;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::{FileTree, PathStat};
-use crate::host::files::{PATH_MAX, TaskFile};
+use crate::host::files::TaskFile;
 use crate::os::channel::{Frame, Stream};
 
 /// A process that is silent for longer must not keep a thread of the daemon. Its quota may pause it.
@@ -62,9 +63,8 @@ impl Exchange {
         let frame = timeout(SILENCE_MAX, self.stream.next::<Message>()).await.ok().flatten();
         match frame.ok_or_else(interrupted)? {
             Frame::Message(Message::Failed(kind, message, hint)) => Err(Error {
-                kind: KINDS[kind % KINDS.len()],
-                message: bounded(&message),
                 hint: hint.as_deref().map(bounded),
+                ..Error::new(KINDS[kind % KINDS.len()], bounded(&message))
             }),
             frame => Ok(frame),
         }
@@ -149,7 +149,7 @@ impl Transfer {
         };
         stream.send(&match outcome {
             Ok(stat) => Message::Done(stat),
-            Err(Error { kind, message, hint }) => {
+            Err(Error { kind, message, hint, .. }) => {
                 Message::Failed(KINDS.iter().position(|it| *it == kind).unwrap_or(0), message, hint)
             }
         });

@@ -2,6 +2,7 @@ use expect_test::{Expect, expect};
 use skep_api::{IdGen, NetworkSpec, RouteSpec, STACK_LABEL};
 
 use crate::tests::{Cluster, cluster, config_spec, lint, secret_spec, service_spec};
+use crate::write::admit::network_update::unapplied_network_changes;
 use crate::*;
 
 /// Makes something wrong.
@@ -45,7 +46,12 @@ pub(super) fn summary(
     let kind = |key: &Key| key.to_string().split(' ').next().unwrap_or_default().to_owned();
     let line = |a: &Action| {
         let changes: String = a.changes.iter().map(|part| format!(" {part}")).collect();
-        format!("{} {} {}{changes}\n", a.verb.progressive(), kind(&a.key), a.name)
+        let verb = match a.verb {
+            Verb::Create => "Creating",
+            Verb::Update => "Updating",
+            Verb::Remove => "Removing",
+        };
+        format!("{verb} {} {}{changes}\n", kind(&a.key), a.name)
     };
     let mut text: String = actions.iter().map(line).collect();
     text.push_str(&format!("{} changes\n", changes.len()));
@@ -447,7 +453,7 @@ fn a_deploy_keeps_the_password_from_the_web_uis_form() {
         let summary = deploy(&mut cluster, with_routes(name, routes));
         assert_eq!(summary.ends_with("\n0 changes\n"), routes == same, "{summary}");
         let view = cluster.view();
-        let declared = RouteSpec::declared(&view.service_named(name).unwrap().spec.labels);
+        let declared = view.service_named(name).unwrap().spec.options().routes.clone();
         let secrets = declared.iter().map(|it| it.basic_auth.as_ref().map_or("-", |it| &it.secret));
         assert_eq!(Vec::from_iter(secrets).join(" "), expected, "{routes}");
     }
