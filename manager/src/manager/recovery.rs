@@ -152,9 +152,10 @@ fn sole_member_changes(
     new: Option<Node>,
 ) -> Vec<Change> {
     let known = view.node(own).is_some();
+    let is_restored = new.is_some();
     let made = new.filter(|_| !known).map(|node| Change::Create(Object::Node(node)));
     let written = view.nodes().filter_map(|node| {
-        let after = if node.id == own {
+        let mut after = if node.id == own {
             let spec = NodeSpec { role: NodeRole::Manager, ..node.spec.clone() };
             Node { spec, role: NodeRole::Manager, seat: Some(seat.clone()), ..node.clone() }
         } else if node.seat.is_some() {
@@ -162,8 +163,12 @@ fn sole_member_changes(
             let spec = NodeSpec { role: NodeRole::Worker, ..node.spec.clone() };
             Node { spec, seat: None, ..node.clone() }
         } else {
-            return None;
+            node.clone()
         };
+        if is_restored && node.is_held() {
+            // The backup does not tell whether the node still exists, so it must report in time.
+            after.description.level = 0;
+        }
         (after != *node).then(|| Change::Update(Object::Node(after)))
     });
     made.into_iter().chain(written).collect()

@@ -16,6 +16,7 @@ use prost::Message;
 use tokio::sync::{Notify, watch};
 
 use super::Group;
+use crate::FEATURE_LEVEL;
 use crate::encode::snapshot_to_pb;
 use crate::storage::{DB_FILE, Db, Raft, blocking};
 
@@ -91,6 +92,7 @@ impl Compactor {
                 self.is_due(index).then_some(Mode::Routine)
             };
             if let Some(mode) = mode
+                && self.is_upgraded()
                 && let Err(error) = self.compact(index, mode).await
             {
                 tracing::warn!(%error, "the Raft log was not compacted");
@@ -104,6 +106,12 @@ impl Compactor {
                 () = tokio::time::sleep(RETRY_AFTER), if is_full => false,
             };
         }
+    }
+
+    /// Whether this release has had a majority. A snapshot has the current form, which the previous
+    /// release would refuse.
+    fn is_upgraded(&self) -> bool {
+        self.group.reader.view().level() >= FEATURE_LEVEL || self.group.is_alone()
     }
 
     /// Returns whether the disk is full, and logs when that changes.
