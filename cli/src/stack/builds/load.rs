@@ -57,7 +57,7 @@ pub(super) async fn load_all(
         match client.revisions().record_build(request).await {
             Ok(recorded) => drop(pinned.insert(tag, recorded.into_inner().pinned)),
             // A node that is not a manager loads images too.
-            Err(status) if stack.is_empty() => {}
+            Err(_) if stack.is_empty() => {}
             Err(status) => return Err(status.into()),
         }
         out::line(&line)?;
