@@ -296,7 +296,7 @@ mod tests {
         let view = swarm.view();
         let errors =
             view.tasks().map(|task| task.status.err.as_str()).filter(|err| !err.is_empty());
-        let expected = format!("unsupported platform on 1 node: missing  {KEY_VALUE}");
+        let expected = format!("unsupported platform on 1 node: missing {KEY_VALUE}");
         assert_eq!(Vec::from_iter(errors), [expected.as_str()]);
     }
 }

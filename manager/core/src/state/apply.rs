@@ -305,7 +305,6 @@ impl Tables {
     }
 
     fn write_config(&mut self, config: &Config, meta: Meta) -> Result<(), ApplyError> {
-        // `ApplyError` is exhaustive and released, so it cannot gain a variant for this.
         let key = Key::Config(config.id);
         let decoded = Decoded::new(config).map_err(|_| ApplyError::Missing { key })?;
         if let Some(Decoded::Rotation(rotation)) = &decoded {

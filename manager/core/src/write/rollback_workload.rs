@@ -65,6 +65,7 @@ mod tests {
             ..swarm.view().service_named("web").unwrap().clone()
         };
         let id = web.id;
+        swarm.apply(vec![Change::Update(Object::Service(web))]);
 
         let view = swarm.view();
         let spec = service_spec("web", &["image=web:2", "update.action=rollback"]);

@@ -102,7 +102,7 @@ fn an_update_says_which_node_it_waits_for() {
         let wait = waits_for(&view, web, swarm.now).expect(settings).to_string();
         assert!(wait.ends_with("to be upgraded"), "{settings}: {wait}");
         let said = format!("{:?}", explain_service(&view, web, swarm.now));
-        assert!(said.contains("waits for node a to be upgraded"), "{settings}: {said}");
+        assert!(said.contains("node a needs an upgrade"), "{settings}: {said}");
     }
 }
 

@@ -57,14 +57,11 @@ pub(crate) fn catching_up(settings: &str) -> Cluster {
 fn a_node_may_start_only_a_successor_that_cannot_move() {
     for (settings, task, may_start) in [
         ("mode=global", "web.n1", true),
-        ("mode=global", "web.released", false),
         ("constraint=node.hostname==n1", "web.1", true),
         ("replicas=1", "web.1", false),
         ("mode=global-job", "web.n1", false),
     ] {
-        let swarm = devices(&format!(
-            "node released\nsvc web {STAYS} {settings}\nrun\nstate {task} failed"
-        ));
+        let swarm = devices(&format!("svc web {STAYS} {settings}\nrun\nstate {task} failed"));
         let delay = grant(&swarm.view(), &swarm.find(task)).and_then(|it| it.start_delay);
         assert_eq!(delay > Some(Duration::from_secs(4)), may_start, "{settings} {task}");
     }

@@ -3,7 +3,7 @@ mod unplaced;
 
 use std::collections::BTreeSet;
 
-use skep_api::{ErrorKind, TaskState, UpdateState, Verdict};
+use skep_api::{TaskState, UpdateState, Verdict};
 
 use super::*;
 use crate::query::owned_slot::tests::{
@@ -551,14 +551,4 @@ fn a_slot_with_tasks_on_two_nodes_moves_if_either_is_excluded() {
         let text = placement_warnings(&swarm.view(), &changes).concat();
         assert!(text.contains(&words), "{node}: {text}");
     }
-}
-
-#[test]
-fn local_traffic_is_refused_for_a_released_node() {
-    let local = ["mode=global", "label=skep.traffic:local"];
-    assert!(update(&devices("svc web mode=global"), &local).is_ok());
-    let error = update(&devices("node released\nsvc web mode=global"), &local).unwrap_err();
-    assert!(error.kind == ErrorKind::FailedPrecondition && error.message.ends_with("on released"));
-    let swarm = devices(&format!("node released\nsvc web {}", local.join(" ")));
-    assert!(swarm.find("web.released").status.err.contains("missing local-traffic"));
 }

@@ -12,7 +12,10 @@ use crate::{ServiceWrite, admit_update_service};
 
 fn on(cluster: &Cluster, node: &str) -> BTreeMap<AssignmentKey, AssignmentItem> {
     let view = cluster.view();
-    assignments(&view, view.find_node(node).expect(node).id)
+    let mut items = assignments(&view, view.find_node(node).expect(node).id);
+    // Every node gets its settings.
+    items.remove(&skep_api::Item::Node(Default::default()).encode().key());
+    items
 }
 
 fn tasks(items: &BTreeMap<AssignmentKey, AssignmentItem>) -> Vec<Assignment> {

@@ -62,11 +62,10 @@ mod tests {
     }
 
     #[test]
-    fn its_task_reaches_only_the_server_and_avoids_a_released_node() {
+    fn its_task_reaches_only_the_server() {
         let service = format!("svc db mode=global net=back {IMAGE} {BOUND}");
-        let swarm = devices(&format!("node released\nnet back internal=yes\n{service}"));
+        let swarm = devices(&format!("net back internal=yes\n{service}"));
         let grant = crate::grant(&swarm.view(), &swarm.find("db.n1")).unwrap();
         assert_eq!(grant.egress, skep_api::Destination::parse_list("db.test:7000").unwrap());
-        assert!(swarm.find("db.released").status.err.contains("missing external-servers"));
     }
 }

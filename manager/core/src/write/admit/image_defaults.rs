@@ -67,7 +67,7 @@ impl ImageDefaults {
 
 #[cfg(test)]
 mod tests {
-    use skep_api::{DirSource, Grant, Healthcheck, WorkloadKind};
+    use skep_api::{DirSource, Grant, Healthcheck};
 
     use crate::state::image_defaults::ImageDefaults;
     use crate::tests::{cluster, service_spec};
@@ -107,19 +107,6 @@ mod tests {
             let (grant, said) = deploy(defaults, own);
             assert_eq!(grant.health, expected.and_then(|it| it.resolve().unwrap()), "{image}");
             assert_eq!(said.len(), warnings, "{image}: {said:?}");
-        }
-    }
-
-    #[test]
-    fn a_check_that_earlier_releases_accepted_needs_no_feature_level() {
-        let (view, mut spec) = (cluster("node n1").view(), service_spec("queue", &[]));
-        spec.task.component.healthcheck = Some(check("CMD ./check.sh", 0));
-        let mut service = skep_api::Service::new(skep_api::Id::from_u128(1), spec);
-        for (kind, is_admitted) in [(WorkloadKind::Command, true), (WorkloadKind::Http, false)] {
-            let platform = "wasip3+apps,interpreters".into();
-            service.workload = Some(skep_api::Workload { kind, platform, needs: vec![] });
-            assert!(crate::runs_in_shell(&service));
-            assert_eq!(crate::admit_shell_use(&view, &service).is_ok(), is_admitted);
         }
     }
 

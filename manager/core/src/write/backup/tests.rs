@@ -448,7 +448,8 @@ fn rebuild_after_a_move(affinity: &str, chosen: &str) -> Cluster {
     let changes =
         with_volume(&mut swarm, &["db", "label=skep.volume_affinity:preferred"], "data", "data");
     swarm.apply(changes);
-    swarm.run("run\nwait 1\nnode b label.skep.backup=false\nnode a label.skep.backup=false\nnode a drain\nrun\nwait 10\nrun");
+    swarm.run("run\nwait 1\nnode b label.skep.backup=false\nnode a label.skep.backup=false\nnode a down\nrun");
+    swarm.run("node a ready drain\nrun\nwait 10\nrun");
     swarm.run(&format!(
         "update db label=skep.volume_affinity:{affinity} label=skep.backup_volumes:{chosen}\nrun"
     ));

@@ -378,11 +378,12 @@ impl Pass<'_> {
                 self.left.nodes.insert(node);
                 continue;
             }
+            // First, because it may mark the node down.
+            self.step(|view, _, _| role::reconcile(view, node));
             self.step(|view, now, ids| global::on_node(view, node, now, ids));
             self.dirty.slots.extend(nodes::slots_of_unfit(&self.draft.view(), node));
             self.step(|view, now, _| nodes::reconcile(view, node, now));
             self.dirty.slots.extend(relabel::slots(&self.draft.view(), node));
-            self.step(|view, _, _| role::reconcile(view, node));
         }
         nodes
     }

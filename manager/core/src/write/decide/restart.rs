@@ -166,9 +166,9 @@ pub(crate) fn filled(view: &View, slots: &BTreeSet<SlotKey>, now: Time) -> BTree
     filled.map(|task| (task.service, task.slot)).collect()
 }
 
-/// Whether no task of a slot is still running, as far as managers know.
+/// Whether a slot has no task that a successor must wait for.
 pub(crate) fn is_clear(view: &View, service: Id<Service>, slot: Slot) -> bool {
-    !view.tasks_in(service, slot).any(|task| may_run(view, task))
+    !view.tasks_in(service, slot).any(|task| is_awaited(view, task))
 }
 
 /// The slots of a service with several wanted tasks: which of them stays depends on its spec.
@@ -197,9 +197,13 @@ pub(crate) fn is_bare(view: &View, (service, slot): SlotKey, now: Time) -> bool 
 }
 
 fn stops(view: &View, task: &Task) -> bool {
-    // A held node never confirms the stop, and only a volume is a reason to wait in vain.
-    let is_released = held::has(view, task) && !held::keeps(view, task);
-    !task.is_wanted() && may_run(view, task) && !is_released
+    !task.is_wanted() && is_awaited(view, task)
+}
+
+/// Whether a successor waits for `task` to stop. A held node never confirms that, so only its tasks
+/// with volumes count.
+fn is_awaited(view: &View, task: &Task) -> bool {
+    may_run(view, task) && (!held::has(view, task) || held::keeps(view, task))
 }
 
 /// Whether a wanted task ended or its node is unavailable. One that ended while held counts only
@@ -291,7 +295,7 @@ fn follow(
     let start_after = if is_undone { now } else { now.after(delay(view, last)) };
     // It does not wait for other wanted tasks: it will take over from them.
     let stops = |task: &Task| stops(view, task) || lost.iter().any(|lost| lost.id == task.id);
-    let waits = view.tasks_in(service.id, last.slot).any(|t| stops(t) && may_run(view, t));
+    let waits = view.tasks_in(service.id, last.slot).any(|t| stops(t) && is_awaited(view, t));
     let fetches = stops_first(view, service)
         && prefetch::kept(view, service, last.slot, &service.spec).is_some();
     // A task that may start immediately is not held at all.

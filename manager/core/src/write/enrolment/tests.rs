@@ -69,8 +69,8 @@ fn only_an_approval_spends_a_use_and_lets_a_machine_in() {
     (1..=3).for_each(|key| refused(&mut swarm, key, "waits for approval"));
     let (writes, _) = request_join(&swarm.view(), &request(1), swarm.now, &mut swarm.ids);
     assert_eq!((writes.len(), swarm.view().nodes().count()), (0, 1));
-    let released = send(&mut swarm, &JoinRequest::new(secret(9))).unwrap_err();
-    assert!(released.message.contains("needs Skep 0.4"), "{released}");
+    let keyless = send(&mut swarm, &JoinRequest::new(secret(9))).unwrap_err();
+    assert!(keyless.message.contains("has no key"), "{keyless}");
 
     swarm.apply(approve_join(&swarm.view(), "pi-1", swarm.now).unwrap());
     assert!(approve_join(&swarm.view(), "pi-2", swarm.now).is_err(), "no use is left");

@@ -15,7 +15,10 @@ use crate::{
 const STACK: &str = "s";
 
 fn swarm() -> Cluster {
-    cluster("node n1")
+    let mut swarm = cluster("node n1");
+    // The times in the golden files count this entry.
+    swarm.apply(Vec::new());
+    swarm
 }
 
 fn history(view: &View) -> History<'_> {

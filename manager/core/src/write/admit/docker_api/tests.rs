@@ -54,8 +54,8 @@ fn the_mount_needs_the_option_and_becomes_a_variable() {
 }
 
 #[test]
-fn tasks_run_only_on_managers_of_this_release() {
-    let view = swarm(&format!("node released manager\nsvc web replicas=3 {VIEWER}\nrun")).view();
+fn tasks_run_only_on_managers() {
+    let view = swarm(&format!("svc web replicas=3 {VIEWER}\nrun")).view();
     let running = view.tasks().filter(|task| task.status.state == TaskState::Running);
     let manager = view.nodes().find(|node| node.description.hostname == "m").map(|node| node.id);
     assert_eq!(Vec::from_iter(running.map(|task| task.node)), [manager; 3]);

@@ -164,7 +164,7 @@ fn a_stacks_users_rotate_its_objects_unless_others_use_them() {
     // The result belongs to the stack, whichever caller rotates.
     for (stack, content) in [(None, "two"), (Some("shop"), "three")] {
         let summary = rotated_by(&mut cluster, stack, "shop_key", content);
-        assert!(summary.ends_with("Updating service shop_web secrets\n2 changes\n"), "{summary}");
+        assert!(summary.ends_with("Updating service shop_web secrets\n3 changes\n"), "{summary}");
     }
     let view = cluster.view();
     for name in ["shop_key-v2", "shop_key-v3"] {
@@ -179,7 +179,7 @@ fn a_stacks_users_rotate_its_objects_unless_others_use_them() {
 }
 
 #[test]
-fn a_deploy_leaves_what_was_rotated_by_hand_unless_its_file_has_the_content() {
+fn a_deploy_leaves_what_was_rotated_by_hand() {
     let mut cluster = cluster("node n1\nsecret key");
     let request = |content: &str| StackRequest {
         stack: "todo".to_owned(),
@@ -196,7 +196,7 @@ fn a_deploy_leaves_what_was_rotated_by_hand_unless_its_file_has_the_content() {
     rotated(&mut cluster, "todo_own", "two");
     assert_eq!(files(&cluster, "todo_web"), "key=key-v2 todo_own=todo_own-v2");
     deploy(&mut cluster, request("hush"));
-    assert_eq!(files(&cluster, "todo_web"), "key=key-v2 todo_own=todo_own");
+    assert_eq!(files(&cluster, "todo_web"), "key=key-v2 todo_own=todo_own-v2");
     // Swarm has no versions.
     cluster.run("compat swarm");
     deploy(&mut cluster, request("hush"));

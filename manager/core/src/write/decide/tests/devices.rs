@@ -1,9 +1,9 @@
 //! Serial ports: one task has each, and its slot keeps it.
 
-use skep_api::{ErrorKind, TaskCause, TaskState};
+use skep_api::{TaskCause, TaskState};
 
 use crate::tests::{Cluster, cluster, service_spec};
-use crate::{Change, Object, admit_create_service, device_warnings};
+use crate::{Change, Object, device_warnings};
 
 const PORT: &str = "label=skep.devices:/a";
 
@@ -139,11 +139,8 @@ fn a_global_service_runs_where_the_port_is_and_a_wrong_path_stops_one_node() {
 }
 
 #[test]
-fn a_request_needs_the_feature_level_and_is_warned_about_what_cannot_apply() {
+fn a_request_is_warned_about_what_cannot_apply() {
     let spec = service_spec("meter", &[PORT, "update.order=start-first"]);
-    let mut old = cluster("node n1");
-    let refused = admit_create_service(&old.view(), spec.clone(), &mut old.ids).err();
-    assert_eq!(refused.map(|error| error.kind), Some(ErrorKind::FailedPrecondition));
     let warnings = device_warnings(&swarm("node n1").view(), &spec);
     assert!(warnings[0].contains("no node offers /a") && warnings[1].contains("`start-first`"));
     assert!(

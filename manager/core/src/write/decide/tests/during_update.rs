@@ -261,18 +261,19 @@ fn scaling_down_amid_an_update_ends_no_more_than_it_must() {
          show
          status web",
         expect![[r#"
-            web.1 running n1 desired=shutdown
-            web.1 assigned n1 desired=ready
-            web.2 running n1
-            web.3 running n1 desired=remove
+            web.1 running n1 desired=remove
+            web.1 assigned n1 desired=remove
+            web.2 running n1 desired=shutdown
+            web.2 assigned n1 desired=ready
+            web.3 running n1
             web.4 running n1 desired=remove
             --
-            web.1 shutdown n1 desired=shutdown
-            web.1 running n1
             web.2 shutdown n1 desired=shutdown
             web.2 running n1
+            web.3 shutdown n1 desired=shutdown
+            web.3 running n1
             --
-            web: completed 1 "update completed"
+            web: completed 2 "update completed"
         "#]],
     );
 }

@@ -11,11 +11,10 @@ use crate::write::volumes::moves::{
     Load, MoveRequest, Transfer, admit_cancel, admit_move, conclude, due,
 };
 
-/// Three nodes of this release, on which services prefer their volumes. `db.1` has run on n3 with the volume `data`.
+/// Three nodes on which services prefer their volumes. `db.1` has run on n3 with the volume `data`.
 pub(super) fn swarm(settings: &str) -> Cluster {
     let mut swarm = cluster("node n1 pause\nnode n2 pause\nnode n3");
     set_affinity(&mut swarm, Some(false));
-    swarm.run("node n1 upgraded\nnode n2 upgraded\nnode n3 upgraded");
     swarm.run(&format!("svc db volume=data {settings}"));
     play(&mut swarm, "run; holds n3 data; node n1 active; node n2 active");
     swarm
@@ -224,7 +223,7 @@ fn a_move_that_cannot_work_is_refused() {
         ("update db replicas=2", "data n2", "several nodes have a volume data"),
         ("node n2 down", "data n2", "node n2 is not ready"),
         ("node n2 drain", "data n2", "node n2 cannot run tasks"),
-        ("released n2", "data n2", "the release of node n2 cannot move"),
+        ("node n2 old", "data n2", "node n2 needs an upgrade"),
         ("update db constraint=node.hostname!=n2", "data n2", "cannot run db: scheduling"),
         ("svc j mode=job:1/1 volume=data", "data n2", "in use by job j"),
         ("update db volume=v-{{.Node.Hostname}}", "data n2", "named after its node"),
@@ -242,7 +241,6 @@ fn a_move_that_cannot_work_is_refused() {
 fn data_that_was_left_behind_is_a_problem_until_its_command_is_run_or_it_is_removed() {
     for (script, slot, to) in [
         ("node n3 down; holds n1 data; node n3 ready", "db.1", "n1"),
-        ("released n3; node n3 drain; node n3 active", "db.1", "n3"),
         ("update db replicas=3; node n3 down; node n3 ready", "db.1", "n3"),
         ("holds n3 data new; svc a volume=new constraint=node.hostname==n2", "a.1", "n2"),
         ("rm db; svc a volume=data constraint=node.hostname==n2", "a.1", "n2"),

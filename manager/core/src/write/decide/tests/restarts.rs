@@ -240,8 +240,10 @@ fn an_old_task_that_fails_gives_the_new_spec_no_attempt_more_than_it_has() {
             --
             web.1 failed n1 desired=shutdown
             web.1 failed n1 desired=shutdown
-            --
             web.1 failed n1 desired=shutdown
+            web.1 running n1
+            --
+            web.1 shutdown n1 desired=shutdown
             web.1 running n1
             --
         "#]],

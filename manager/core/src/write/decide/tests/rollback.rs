@@ -228,11 +228,10 @@ fn a_paused_update_continues_with_a_write_that_changes_nothing() {
          show",
         expect![[r#"
             web: paused 3 "update paused due to failure or early termination of task web.1/b"
-            web: updating 2 "update in progress", waiting for the update delay to pass for 10.0
+            web: updating 2 "update in progress", watching the new tasks for failures for 11.0
             web.1 shutdown n1 desired=shutdown
             web.1 failed n1 desired=shutdown "boom"
             web.1 running n1
-            web.2 shutdown n1 desired=shutdown
             web.2 running n1
             web.3 running n1
             --

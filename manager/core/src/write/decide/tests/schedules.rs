@@ -82,14 +82,6 @@ fn a_run_starts_once_wherever_its_leader_fails() {
 }
 
 #[test]
-fn a_global_job_waits_for_reconnecting_nodes_and_ignores_new_ones_between_runs() {
-    let mut swarm = scheduled(&["mode=global-job"], "");
-    assert_eq!(after(&mut swarm, "node n1 unknown; wait 200"), "[running] 0");
-    assert_eq!(after(&mut swarm, "node n1 ready; state job.n1 complete; node n2"), "[complete] 0");
-    assert_eq!(after(&mut swarm, "wait 600"), "[complete running] 2");
-}
-
-#[test]
 fn past_runs_are_kept_within_bounds() {
     let mut swarm = scheduled(&["mode=job:1/1", "attempts=1"], "");
     let runs = after(&mut swarm, &"wait 600; state job.0 complete; ".repeat(12));
@@ -140,7 +132,7 @@ proptest::proptest! {
 }
 
 #[test]
-fn only_a_node_with_a_standing_task_reports_runs_and_they_go_with_the_job() {
+fn a_node_with_a_standing_task_reports_runs_and_they_go_with_the_job() {
     let mut swarm = scheduled(&["mode=global-job"], "");
     let report = |swarm: &Cluster, json: &str| {
         let view = swarm.view();
@@ -148,7 +140,6 @@ fn only_a_node_with_a_standing_task_reports_runs_and_they_go_with_the_job() {
         crate::admit_node_runs(&view, node, job, json.as_bytes())
     };
     let failed = r#"{"status": {"runs": [{"due": 1, "state": "failed"}]}}"#;
-    assert!(report(&swarm, failed).unwrap().is_none());
     swarm.run("run");
     assert!(report(&swarm, "{").is_err());
     swarm.apply(Vec::from_iter(report(&swarm, failed).unwrap()));

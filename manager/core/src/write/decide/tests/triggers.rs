@@ -183,17 +183,6 @@ fn a_service_that_cannot_have_its_triggers_is_refused() {
 }
 
 #[test]
-fn a_time_limit_needs_a_node_that_enforces_it() {
-    for (limit, is_needed) in [("1s", true), ("0s", false)] {
-        let label = format!("label=skep.event_timeout:{limit}");
-        let swarm = create(&label, "").unwrap();
-        let view = swarm.view();
-        let needs = crate::write::decide::filter::Filter::needs(&view, &swarm.find("app.1"));
-        assert_eq!(needs.contains(&"event-timeout"), is_needed, "{limit}");
-    }
-}
-
-#[test]
 fn the_records_keep_their_stored_form() {
     let id = skep_api::Id::<Task>::from_u128(7);
     let trigger = r#"{"component":"tick","expression":"@daily"}"#;

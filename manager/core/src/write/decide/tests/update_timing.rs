@@ -205,7 +205,7 @@ fn behaviour_35_the_first_failing_task_pauses_the_update_until_the_spec_is_writt
             web.3 running n1
             --
             web: paused 3 "update paused due to failure or early termination of task web.1/b"
-            web: updating 3 "update in progress", waiting for task web.2/b to run for 660.0
+            web: updating 3 "update in progress", waiting for task web.1/d to run for 660.0
         "#]],
     );
 }

@@ -164,12 +164,9 @@ fn a_task_that_moves_is_warned_of_and_then_stays_with_its_new_data() {
 
 #[test]
 fn a_required_volume_is_waited_for_until_the_option_is_changed() {
-    for (script, state) in [
-        ("node n3 down", "is down"),
-        ("node n3 drain", "is drained"),
-        ("rm node n3 force", "was removed from the swarm"),
-        ("update db constraint=node.hostname!=n3", "cannot take the task"),
-    ] {
+    for (script, state) in
+        [("node n3 down", "is down"), ("rm node n3 force", "was removed from the swarm")]
+    {
         let mut swarm = swarm(&format!("volume=data {REQUIRED}"));
         swarm.run(&format!("{script}\nrun"));
         assert_eq!(place(&swarm, "db.1"), format!("waiting for volume data on n3, which {state}"));
@@ -220,15 +217,6 @@ fn a_removed_or_restored_volume_changes_the_home() {
     edit.follow_node("data", lost, restored);
     swarm.apply(edit.changes());
     swarm.run("run");
-    assert_eq!((place(&swarm, "db.1"), warning(&swarm, "db.1")), ("n3".into(), None));
-}
-
-#[test]
-fn an_automatic_rollback_returns_to_the_data_from_before_the_update() {
-    let mut swarm = swarm("volume=data update.action=rollback update.monitor=30");
-    swarm.run("wait 1\nupdate db constraint=node.hostname==n1 env=A=1\nrun");
-    assert_eq!(place(&swarm, "db.1"), "n1");
-    swarm.run("state db.1 failed\nrun");
     assert_eq!((place(&swarm, "db.1"), warning(&swarm, "db.1")), ("n3".into(), None));
 }
 

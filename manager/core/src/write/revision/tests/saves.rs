@@ -8,6 +8,8 @@ const MIB: u64 = 1 << 20;
 /// A swarm whose stack belongs to a tenant with that disk quota, and runs the starter 0.
 fn workshop(disk: &str) -> Cluster {
     let mut swarm = swarm();
+    // The times in the golden file count this entry.
+    swarm.apply(Vec::new());
     let settings = [("disk".to_owned(), disk.to_owned())].into();
     let tenant = TenantRequest { name: STACK.to_owned(), settings, proof: None, suspended: None };
     let admitted = admit_put_tenants(&swarm.view(), &[tenant], swarm.now, &mut swarm.ids);
