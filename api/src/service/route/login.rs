@@ -51,6 +51,7 @@ impl RouteSpec {
     ) {
         let Some(label) = labels.get_mut(Self::LABEL) else { return };
         let routes = Self::parse_stored(label);
+        let written = stored.and_then(|it| it.spec.labels.get(Self::LABEL));
         let own = stored.map(|it| it.spec.options().routes.clone()).unwrap_or_default();
         let (mut entries, mut is_changed) = (parse::written(label), false);
         for (route, entry) in routes.iter().zip(&mut entries) {
