@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use skep_api::excerpt;
 
-use crate::load::with_env_files;
+use crate::load::{load_as, with_env_files};
 use crate::schema::nearest;
 use crate::{
     Compat, Dialect, Interpolation, Loaded, Options, Project, ReadFile, Service, SourceFile,
-    Warning, parse, spec,
+    Warning, parse,
 };
 
 /// How many names a warning lists.
@@ -33,7 +33,7 @@ pub fn advise(
     let has_variables = project.services.values().any(|it| !it.environment.is_empty());
     if loaded.dialect == Dialect::Swarm
         && has_variables
-        && let Ok(other) = spec::load(files, &options, read_file)
+        && let Ok(other) = load_as(Dialect::Spec, files, &options, read_file)
     {
         notices.extend(other_environment(project, &other.project));
     }

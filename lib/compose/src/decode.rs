@@ -8,7 +8,8 @@ use serde_json::{Map, Value};
 use skep_api::CollectMap;
 
 use crate::budget::Budget;
-use crate::load::{Dialect, Options};
+use crate::dialect::Dialect;
+use crate::load::Options;
 use crate::model::{Project, Service};
 use crate::short::whole_numbers;
 use crate::{ComposeError, environment, host_ip, path, ports, volume};

@@ -1,65 +1,83 @@
-//! Warns when falling back to the Compose Specification changes a service's environment.
+//! The two dialects of compose files, and the table of their differences.
+//!
+//! The differences of single keys are in the schemas, and in the tables of `merge` and
+//! `interpolate`.
 
-use std::collections::BTreeMap;
+use crate::schema::{Object, ROOT, SPEC_ROOT};
 
-use crate::environment::{parse_env_file, read_env_file};
-use crate::load::text_of;
-use crate::{ComposeError, Dialect, Options, Project, ReadFile, Service, Warning, path};
-
-/// The warning for a `project` that Docker's dialect refused with `cause`. It names variables but
-/// not their values, which may be passwords.
-pub(crate) fn changed_environment(
-    project: &Project,
-    cause: &ComposeError,
-    options: &Options,
-    files: &dyn ReadFile,
-) -> Option<Warning> {
-    let affected: Vec<String> = project
-        .services
-        .iter()
-        .filter_map(|(name, service)| {
-            let variables = changed_variables(service, options, files)?;
-            (!variables.is_empty()).then(|| format!("{} (service {name})", variables.join(", ")))
-        })
-        .collect();
-    let place = cause.place().map(|place| format!(" ({place})")).unwrap_or_default();
-    (!affected.is_empty()).then(|| {
-        Warning::Notice(format!(
-            "`{}`{place} is not valid for `docker stack deploy`, so the file is read by the Compose \
-             Specification. That dialect treats quotes, `$`, `#` and empty values differently, \
-             which changes these variables: {}. Choose a dialect with --compat=spec or \
-             --compat=swarm.",
-            path::display(&cause.path),
-            affected.join("; "),
-        ))
-    })
+/// A dialect of compose files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dialect {
+    /// That of `docker stack deploy`.
+    Swarm,
+    /// The compose specification.
+    Spec,
 }
 
-/// `None` if one of the service's env files is no longer readable.
-fn changed_variables<'a>(
-    service: &'a Service,
-    options: &Options,
-    files: &dyn ReadFile,
-) -> Option<Vec<&'a str>> {
-    let mut literal = BTreeMap::<String, Option<String>>::new();
-    let mut parsed = BTreeMap::<String, Option<String>>::new();
-    for file in &service.env_file {
-        parsed.extend(read_env_file(file, options, Dialect::Spec, files).ok()?);
-        let path = path::absolute(&options.working_dir, &file.path);
-        // An optional file may be missing.
-        let Ok(bytes) = files.read(&path) else { continue };
-        // A line that Docker refuses, such as `export A=1`, must not hide changes to the others.
-        for line in text_of(&bytes, &path).ok()?.lines() {
-            literal
-                .extend(parse_env_file(line.as_bytes(), &path, &options.env).unwrap_or_default());
+/// How a dialect reads files.
+pub(crate) struct Rules {
+    pub(crate) schema: &'static Object,
+    /// `version` selects the valid keys, and all files must have the same. Otherwise it is ignored.
+    pub(crate) has_versions: bool,
+    /// A file with only comments has an error of its own.
+    pub(crate) reports_empty_files: bool,
+    /// Files are merged as written and then decoded, which `!reset`, `!override`, `extends` and
+    /// `include` need. Otherwise each file is decoded, and the records are merged.
+    pub(crate) merges_before_decoding: bool,
+    /// The operators that may follow a variable's name.
+    pub(crate) operators: &'static [&'static str],
+    /// An operator applies only inside braces. Otherwise `$A:-b` has a default too.
+    pub(crate) operators_need_braces: bool,
+    /// The text after an operator may have variables. Otherwise it ends at the next `}`.
+    pub(crate) nests_variables: bool,
+    /// A `$` that starts no variable stands for itself. Otherwise it is an error.
+    pub(crate) allows_lone_dollar: bool,
+    /// Only a substituted text is cast to a number or boolean, before validation. Otherwise any
+    /// text is, after merging.
+    pub(crate) casts_on_substitution: bool,
+    /// The values of an `env_file` have no quotes, escapes, variables or comments.
+    pub(crate) has_literal_env_files: bool,
+    /// An empty value in `environment` is taken from the deployer, like a missing one.
+    pub(crate) inherits_empty_values: bool,
+    /// A cycle in `depends_on` is an error. Otherwise it is a warning.
+    pub(crate) refuses_cycles: bool,
+}
+
+static SWARM: Rules = Rules {
+    schema: &ROOT,
+    has_versions: true,
+    reports_empty_files: false,
+    merges_before_decoding: false,
+    operators: &[":-", "-", ":?", "?"],
+    operators_need_braces: false,
+    nests_variables: false,
+    allows_lone_dollar: false,
+    casts_on_substitution: true,
+    has_literal_env_files: true,
+    inherits_empty_values: true,
+    refuses_cycles: false,
+};
+
+static SPEC: Rules = Rules {
+    schema: &SPEC_ROOT,
+    has_versions: false,
+    reports_empty_files: true,
+    merges_before_decoding: true,
+    operators: &[":-", "-", ":?", "?", ":+", "+"],
+    operators_need_braces: true,
+    nests_variables: true,
+    allows_lone_dollar: true,
+    casts_on_substitution: false,
+    has_literal_env_files: false,
+    inherits_empty_values: false,
+    refuses_cycles: true,
+};
+
+impl Dialect {
+    pub(crate) fn rules(self) -> &'static Rules {
+        match self {
+            Self::Swarm => &SWARM,
+            Self::Spec => &SPEC,
         }
     }
-    let changed = service.environment.iter().filter(|&(name, value)| {
-        let is_from_file = parsed.get(name) == Some(value);
-        let is_inherited_by_docker = value.as_deref() == Some("")
-            && options.env.get(name).is_some_and(|own| !own.is_empty());
-        (is_from_file && literal.get(name).is_some_and(|old| old != value))
-            || is_inherited_by_docker
-    });
-    Some(changed.map(|(name, _)| name.as_str()).collect())
 }

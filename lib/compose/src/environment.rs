@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use crate::budget::Budget;
-use crate::load::{Compat, Dialect, Options, ReadFile, read, text_of};
+use crate::load::{Compat, Options, ReadFile, read, text_of};
 use crate::model::{EnvFile, Service};
 use crate::spec::dotenv;
-use crate::{ComposeError, path};
+use crate::{ComposeError, Dialect, path};
 
 type Variables = BTreeMap<String, Option<String>>;
 
@@ -30,10 +30,8 @@ pub(crate) fn resolve(
     }
     all.append(&mut service.environment);
     for (name, value) in &mut all {
-        let missing = match dialect {
-            Dialect::Swarm => value.as_deref().unwrap_or_default().is_empty(),
-            Dialect::Spec => value.is_none(),
-        };
+        let missing =
+            value.as_ref().is_none_or(|it| it.is_empty() && dialect.rules().inherits_empty_values);
         if missing && let Some(own) = deployer.get(name) {
             budget.charge_texts([own])?;
             *value = Some(own.clone());
@@ -66,13 +64,13 @@ pub(crate) fn read_env_file(
         Ok(bytes) => bytes,
         Err(_) => read(files, &path)?,
     };
-    match (dialect, file.format.as_str()) {
-        (Dialect::Swarm, _) | (Dialect::Spec, "raw") => parse_env_file(&bytes, &path, &options.env),
-        (Dialect::Spec, "") => {
+    match (dialect.rules().has_literal_env_files, file.format.as_str()) {
+        (true, _) | (false, "raw") => parse_env_file(&bytes, &path, &options.env),
+        (false, "") => {
             let parsed = dotenv::read(&bytes, &path, &options.env)?;
             Ok(parsed.into_iter().map(|(name, value)| (name, Some(value))).collect())
         }
-        (Dialect::Spec, format) => {
+        (false, format) => {
             Err(ComposeError::new(format!("unsupported env_file format {format:?}"))
                 .hint("use `raw`, or omit it"))
         }

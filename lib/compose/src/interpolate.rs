@@ -1,61 +1,87 @@
-//! Variables in values: `$VAR`, `${VAR}` and their defaults (semantics part 12.2).
-//!
-//! Values only, never keys; nothing nests. Where a number or a boolean belongs, the text that a
-//! substitution left is read as one; text without a variable is not, so that `"3"` stays text.
+//! Substitutes variables in the values of a tree, never in its keys, and casts texts where a number
+//! or a boolean belongs (semantics part 12.2).
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use serde_json::{Number, Value};
 
-use crate::load::Dialect;
-use crate::spec::TemplateError;
-use crate::{ComposeError, path, spec};
+use crate::template::{self, TemplateError};
+use crate::{ComposeError, Dialect};
 
 /// How much text the values with variables may expand to in one file: four times the largest file.
 const SUBSTITUTED_BYTES_MAX: usize = 16 << 20;
 
-/// Replaces the variables in all values of a file. In the compose specification, variables nest, and
-/// casts happen later.
+/// Replaces the variables in all values of a file.
 pub(crate) fn interpolate(
-    root: Value,
+    mut root: Value,
     variables: &BTreeMap<String, String>,
     dialect: Dialect,
 ) -> Result<Value, ComposeError> {
-    walk(root, &Variables { values: variables, dialect, bytes: Cell::new(0) }, &mut Vec::new())
-}
-
-struct Variables<'a> {
-    values: &'a BTreeMap<String, String>,
-    dialect: Dialect,
-    /// The size of the substituted values so far.
-    bytes: Cell<usize>,
-}
-
-impl Variables<'_> {
-    fn fill_in(&self, text: &str) -> Result<String, BadTemplate> {
-        match self.dialect {
-            Dialect::Swarm => substitute(text, self.values),
-            Dialect::Spec => {
-                let lookup = |name: &str| self.values.get(name);
-                spec::substitute(text, &lookup).map_err(|error| BadTemplate {
-                    template: match &error {
-                        TemplateError::Invalid(text) => text.clone(),
-                        other => other.to_string(),
-                    },
-                    variable: match error {
-                        TemplateError::Required { name, .. } => Some(name),
-                        _ => None,
-                    },
-                })
-            }
+    let mut bytes = 0;
+    replace_texts(&mut root, &mut Vec::new(), &mut |text, path| {
+        if !text.contains('$') {
+            return Ok(None);
         }
-    }
+        let new = template::substitute(text, &|name| variables.get(name), dialect)
+            .map_err(|error| invalid_format(&error, path))?;
+        bytes += new.len();
+        if bytes > SUBSTITUTED_BYTES_MAX {
+            return Err(ComposeError::new(format!(
+                "variables may expand a file to at most {SUBSTITUTED_BYTES_MAX} bytes"
+            )));
+        }
+        let is_cast = dialect.rules().casts_on_substitution && new != text;
+        let Some(cast) = is_cast.then(|| cast_for(path, dialect)).flatten() else {
+            return Ok(Some(Value::String(new)));
+        };
+        cast_text(&new, cast).map(Some).map_err(|why| {
+            ComposeError::new(format!(
+                "error while interpolating {}: failed to cast to expected type: {why}",
+                shown(path)
+            ))
+        })
+    })?;
+    Ok(root)
+}
+
+fn invalid_format(error: &TemplateError, path: &[String]) -> ComposeError {
+    let template = match error {
+        TemplateError::Invalid(text) => text.clone(),
+        other => other.to_string(),
+    };
+    let message = format!(
+        "invalid interpolation format for {}: {template:?}; you may need to escape any $ with \
+         another $",
+        shown(path)
+    );
+    ComposeError::new(message).hint(match error {
+        TemplateError::Required { name, .. } => format!("set it: export {name}=..."),
+        _ => "write `$$` for a `$` that is not a variable".to_owned(),
+    })
+}
+
+/// Casts the texts of the value at `path`, with or without variables, as the specification does.
+pub(crate) fn cast_all(value: &mut Value, path: &mut Vec<String>) -> Result<(), ComposeError> {
+    replace_texts(value, path, &mut |text, path| {
+        let Some(cast) = cast_for(path, Dialect::Spec) else { return Ok(None) };
+        // A string is a `chmod` mode; a number was read by YAML's rules, `0440` as octal too.
+        if MODES.iter().any(|pattern| fits(pattern, path))
+            && let Ok(mode) = u32::from_str_radix(text, 8)
+        {
+            return Ok(Some(mode.into()));
+        }
+        // `published: ""` is unset.
+        if cast == Cast::Integer && text.is_empty() {
+            return Ok(Some(Value::Null));
+        }
+        let value = cast_text(text, cast);
+        value.map(Some).map_err(|why| ComposeError::new(format!("{}: {why}", shown(path))))
+    })
 }
 
 /// What the text at a path is read as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cast {
+enum Cast {
     Integer,
     Float,
     Boolean,
@@ -110,101 +136,71 @@ const SPEC_CASTS: &[(&str, Cast)] = &[
     ),
 ];
 
-/// An item of a list in a path; its index is kept for the line, Docker's text has `[]`.
-fn is_index(part: &str) -> bool {
-    part.starts_with('[')
-}
+/// The modes of files, which are octal if they are texts.
+const MODES: [&str; 2] = ["services.*.secrets.[].mode", "services.*.configs.[].mode"];
 
-fn walk(
-    value: Value,
-    variables: &Variables<'_>,
+/// The new value for a text and its path, or `None` to keep it.
+type Replace<'a> = dyn FnMut(&str, &[String]) -> Result<Option<Value>, ComposeError> + 'a;
+
+/// Visits the texts of a tree, and gives an error its path. An item of a list is `[INDEX]`.
+fn replace_texts(
+    value: &mut Value,
     path: &mut Vec<String>,
-) -> Result<Value, ComposeError> {
-    Ok(match value {
-        Value::String(text) if !path.is_empty() && text.contains('$') => {
-            leaf(text, variables, path)?
-        }
+    replace: &mut Replace<'_>,
+) -> Result<(), ComposeError> {
+    match value {
         Value::Object(map) => {
-            let mut out = serde_json::Map::new();
             for (key, value) in map {
                 path.push(key.clone());
-                let value = walk(value, variables, path)?;
+                replace_texts(value, path, replace)?;
                 path.pop();
-                out.insert(key, value);
             }
-            Value::Object(out)
         }
         Value::Array(items) => {
-            let mut out = Vec::with_capacity(items.len());
-            for (index, item) in items.into_iter().enumerate() {
+            for (index, item) in items.iter_mut().enumerate() {
                 path.push(format!("[{index}]"));
-                out.push(walk(item, variables, path)?);
+                replace_texts(item, path, replace)?;
                 path.pop();
             }
-            Value::Array(out)
         }
-        other => other,
-    })
+        Value::String(text) => {
+            if let Some(new) = replace(text, path).map_err(|error| error.at(&place(path)))? {
+                *value = new;
+            }
+        }
+        _ => {}
+    }
+    Ok(())
 }
 
-fn leaf(text: String, variables: &Variables<'_>, path: &[String]) -> Result<Value, ComposeError> {
-    let (shown, place) = (shown(path), place(path));
-    let new = variables.fill_in(&text).map_err(|wrong| {
-        let message = format!(
-            "invalid interpolation format for {}: {:?}; you may need to escape any $ with \
-             another $",
-            path::display(&shown),
-            wrong.template
-        );
-        let error = ComposeError::new(message).at(&place);
-        match wrong.variable {
-            Some(variable) => error.hint(format!("set it: export {variable}=...")),
-            None => error.hint("write `$$` for a `$` that is not a variable"),
-        }
-    })?;
-    variables.bytes.set(variables.bytes.get() + new.len());
-    if variables.bytes.get() > SUBSTITUTED_BYTES_MAX {
-        let message =
-            format!("variables may expand a file to at most {SUBSTITUTED_BYTES_MAX} bytes");
-        return Err(ComposeError::new(message).at(&place));
-    }
-    if new == text || variables.dialect == Dialect::Spec {
-        return Ok(Value::String(new));
-    }
-    let Some(cast) = cast_for(&shown, Dialect::Swarm) else { return Ok(Value::String(new)) };
-    cast_text(&new, cast).map_err(|why| {
-        let place_text = path::display(&shown);
-        ComposeError::new(format!(
-            "error while interpolating {place_text}: failed to cast to expected type: {why}"
-        ))
-        .at(&place)
-    })
+/// The parts of a path, with `[]` for each item of a list.
+fn without_indexes(path: &[String]) -> impl Iterator<Item = &str> {
+    path.iter().map(|part| if part.starts_with('[') { "[]" } else { part.as_str() })
 }
 
 /// A path as Docker shows it.
-pub(crate) fn shown(path: &[String]) -> Vec<String> {
-    path.iter().map(|p| if is_index(p) { "[]".to_owned() } else { p.clone() }).collect()
+fn shown(path: &[String]) -> String {
+    Vec::from_iter(without_indexes(path)).join(".")
 }
 
 /// A path to find a line by.
-pub(crate) fn place(path: &[String]) -> Vec<String> {
+fn place(path: &[String]) -> Vec<String> {
     path.iter().map(|p| p.trim_start_matches('[').trim_end_matches(']').to_owned()).collect()
 }
 
-/// What a text is read as; the path is one that [`shown`] returned.
-pub(crate) fn cast_for(path: &[String], dialect: Dialect) -> Option<Cast> {
+fn cast_for(path: &[String], dialect: Dialect) -> Option<Cast> {
     let more = if dialect == Dialect::Spec { SPEC_CASTS } else { &[] };
     CASTS.iter().chain(more).find(|(pattern, _)| fits(pattern, path)).map(|(_, cast)| *cast)
 }
 
 /// Whether a path is one of those that a pattern stands for.
-pub(crate) fn fits(pattern: &str, path: &[String]) -> bool {
-    let mut parts = path.iter();
+fn fits(pattern: &str, path: &[String]) -> bool {
+    let mut parts = without_indexes(path);
     let all = pattern.split('.').all(|want| parts.next().is_some_and(|p| want == "*" || want == p));
     all && parts.next().is_none()
 }
 
-pub(crate) fn cast_text(text: &str, cast: Cast) -> Result<Value, String> {
+fn cast_text(text: &str, cast: Cast) -> Result<Value, String> {
     match cast {
         Cast::Integer => text.parse::<i64>().map(Value::from).map_err(|error| {
             let why = match error.kind() {
@@ -229,82 +225,6 @@ pub(crate) fn cast_text(text: &str, cast: Cast) -> Result<Value, String> {
     }
 }
 
-/// What can't be substituted.
-#[derive(Debug, PartialEq, Eq)]
-struct BadTemplate {
-    /// The whole text, or what is missing.
-    template: String,
-    /// The required variable that is not set.
-    variable: Option<String>,
-}
-
-fn substitute(text: &str, variables: &BTreeMap<String, String>) -> Result<String, BadTemplate> {
-    let mut out = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(at) = rest.find('$') {
-        out.push_str(&rest[..at]);
-        rest = &rest[at + 1..];
-        if let Some(after) = rest.strip_prefix('$') {
-            out.push('$');
-            rest = after;
-            continue;
-        }
-        let (expression, after) = expression(rest)
-            .ok_or_else(|| BadTemplate { template: text.to_owned(), variable: None })?;
-        out.push_str(&evaluate(expression, variables)?);
-        if out.len() > spec::RESULT_BYTES_MAX {
-            return Err(BadTemplate {
-                template: TemplateError::TooLong.to_string(),
-                variable: None,
-            });
-        }
-        rest = after;
-    }
-    out.push_str(rest);
-    Ok(out)
-}
-
-/// Splits off `NAME`, `NAME:-default`, `{NAME}` or `{NAME?message}`, without the braces. A default
-/// reaches to the next `}`, or without braces to the end of the text.
-fn expression(text: &str) -> Option<(&str, &str)> {
-    let (braced, body) = match text.strip_prefix('{') {
-        Some(body) => (true, body),
-        None => (false, text),
-    };
-    let end = body.find(|c: char| !(c.is_ascii_alphanumeric() || c == '_')).unwrap_or(body.len());
-    if end == 0 || body.starts_with(|c: char| c.is_ascii_digit()) {
-        return None;
-    }
-    let operator = body[end..].strip_prefix(':').unwrap_or(&body[end..]);
-    let end = match operator.starts_with(['-', '?']) {
-        true => body.find('}').unwrap_or(body.len()),
-        false => end,
-    };
-    let (expression, after) = body.split_at(end);
-    match braced {
-        true => after.strip_prefix('}').map(|after| (expression, after)),
-        false => Some((expression, after)),
-    }
-}
-
-fn evaluate(expression: &str, variables: &BTreeMap<String, String>) -> Result<String, BadTemplate> {
-    // In Docker's order: earlier operators in this list win, wherever they are in the text, so that
-    // `A-b:-c` is the variable `A-b` with the default `c`, which is never set.
-    for operator in [":-", "-", ":?", "?"] {
-        let Some((name, operand)) = expression.split_once(operator) else { continue };
-        let value = variables.get(name).filter(|v| !operator.starts_with(':') || !v.is_empty());
-        return match value {
-            Some(value) => Ok(value.clone()),
-            None if operator.ends_with('-') => Ok(operand.to_owned()),
-            None => Err(BadTemplate {
-                template: format!("required variable {name} is missing a value: {operand}"),
-                variable: Some(name.to_owned()),
-            }),
-        };
-    }
-    Ok(variables.get(expression).cloned().unwrap_or_default())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -314,6 +234,13 @@ mod tests {
         [("FOO", "first"), ("BAR", ""), ("N", "3"), ("B", "Yes")]
             .map(|(k, v)| (k.to_owned(), v.to_owned()))
             .into()
+    }
+
+    fn substitute(
+        text: &str,
+        variables: &BTreeMap<String, String>,
+    ) -> Result<String, TemplateError> {
+        template::substitute(text, &|name| variables.get(name), Dialect::Swarm)
     }
 
     #[test]
@@ -340,7 +267,7 @@ mod tests {
     #[test]
     fn malformed_expressions_are_refused_whole() {
         for text in ["$", "a ${", "${}", "${ FOO}", "${FOO!}", "${FOO:+x}", "${1a}", "$1", "$ü"] {
-            let wrong = BadTemplate { template: text.to_owned(), variable: None };
+            let wrong = TemplateError::Invalid(text.to_owned());
             assert_eq!(substitute(text, &variables()), Err(wrong), "{text}");
         }
         let error =

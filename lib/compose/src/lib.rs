@@ -5,7 +5,8 @@
 //! refused with the same text, and [`print()`] writes what `docker stack config` writes, byte for byte,
 //! except that a port keeps its host address.
 //! The second is today's compose specification, as its reference implementation reads it; where the two
-//! disagree on a file that the first accepts, the first one wins.
+//! disagree on a file that the first accepts, the first one wins. One loader reads both, and `dialect.rs`
+//! lists their differences.
 //!
 //! ```text
 //! text --parse--> tree --interpolate--> tree --validate (schema)--> tree --decode--> Project
@@ -55,13 +56,15 @@ mod shell;
 mod short;
 mod spec;
 mod stack_options;
+mod template;
 mod volume;
 
 pub use advice::advise;
 pub use convert::{Conversion, StackSpec, convert, short_ports};
+pub use dialect::Dialect;
 pub use duration::GoDuration;
 pub use error::{ComposeError, Warning};
-pub use load::{Compat, Dialect, Interpolation, Loaded, Options, ReadFile, SourceFile, load};
+pub use load::{Compat, Interpolation, Loaded, Options, ReadFile, SourceFile, load};
 pub use locate::{convert_files, locate_refusal};
 pub use locate::{is_cleared, locate_at, refusal_path};
 pub use model::{

@@ -1,18 +1,31 @@
-//! Reads compose files into a project.
+//! Reads compose files into a project, by the [`Rules`] of a dialect.
+//!
+//! Unlike compose-go, the specification's reference implementation, this checks each file before it
+//! merges the next one, so that an error has a location. Errors about a file's shape have the texts
+//! of Docker's client in both dialects, and no `remote` resource is loaded.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod extends;
+mod fallback;
+mod include;
+mod version;
+
+use std::collections::BTreeMap;
 use std::io;
+use std::rc::Rc;
 
 use serde_json::{Map, Value};
 
 use crate::budget::Budget;
 use crate::decode::Decoder;
-use crate::error::{Forbidden, Warning};
+use crate::dialect::Rules;
 use crate::ignored::Ignored;
-use crate::model::Project;
+use crate::merge::{self, Marks};
 use crate::parse::{self, Node};
-use crate::schema::{self, NEWEST};
-use crate::{ComposeError, dialect, interpolate, merge, spec};
+use crate::spec::{self, label_file, lower, order, paths};
+use crate::{ComposeError, Dialect, Project, Warning, interpolate, path, schema};
+
+/// How many files a project may consist of. Big ones include a few dozen; each is at most 4 MB.
+const FILES_MAX: usize = 100;
 
 /// A compose file.
 #[derive(Debug, Clone, Copy)]
@@ -52,15 +65,6 @@ pub enum Compat {
     /// That of `docker stack deploy` alone, with its errors.
     Swarm,
     /// The compose specification alone.
-    Spec,
-}
-
-/// A dialect of compose files.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Dialect {
-    /// That of `docker stack deploy`.
-    Swarm,
-    /// The compose specification.
     Spec,
 }
 
@@ -105,29 +109,12 @@ pub fn load(
     read_file: &dyn ReadFile,
 ) -> Result<Loaded, ComposeError> {
     match options.compat {
-        Compat::Swarm => swarm(files, options, read_file),
-        Compat::Spec => spec::load(files, &with_env_files(options, read_file)?, read_file),
-        Compat::Both => {
-            let options = &with_env_files(options, read_file)?;
-            swarm(files, options, read_file).or_else(|first| {
-                let loaded = spec::load(files, options, read_file);
-                let mut loaded =
-                    loaded.map_err(|second| most_useful_error(first.clone(), second))?;
-                let changed =
-                    dialect::changed_environment(&loaded.project, &first, options, read_file);
-                loaded.warnings.extend(changed);
-                Ok(loaded)
-            })
+        Compat::Swarm => load_as(Dialect::Swarm, files, options, read_file),
+        Compat::Spec => {
+            load_as(Dialect::Spec, files, &with_env_files(options, read_file)?, read_file)
         }
+        Compat::Both => fallback::load(files, &with_env_files(options, read_file)?, read_file),
     }
-}
-
-/// Chooses the error for a file that both dialects reject. For the same fault it is Docker's, whose
-/// text users search for. Otherwise Docker may only be rejecting newer syntax, so the
-/// specification's error is more useful.
-fn most_useful_error(first: ComposeError, second: ComposeError) -> ComposeError {
-    let same = first.file == second.file && first.path == second.path && first.line == second.line;
-    if same { first } else { second }
 }
 
 /// Adds the variables of `.env` or its replacements to the options. The environment takes
@@ -143,53 +130,43 @@ pub(crate) fn with_env_files(
     Ok(options)
 }
 
-fn swarm(
+/// Loads compose files in one dialect.
+pub(crate) fn load_as(
+    dialect: Dialect,
     files: &[SourceFile<'_>],
     options: &Options,
     read_file: &dyn ReadFile,
 ) -> Result<Loaded, ComposeError> {
-    let dialect = Dialect::Swarm;
+    if files.is_empty() {
+        return Err(ComposeError::new("Specify a Compose file (with --compose-file)"));
+    }
     let budget = &Budget::new(read_file);
-    let decoder = Decoder { options, dialect, budget, notices: Vec::new() };
-    let mut loader = Loader { options, decoder, version: None, ignored: Ignored::default() };
-    let mut merged: Option<Project> = None;
-    for file in files {
-        let root = &parse::parse(file.text).map_err(|error| error.in_file(file.name))?;
-        let project = loader.file(root.value()).map_err(|error| place(error, file.name, root))?;
-        if options.compat != Compat::Swarm
-            && let Some(path) = root.marks().keys().next()
-        {
-            loader.decoder.notices.push(format!(
-                "{}: {}: Docker's dialect ignores `!reset` and `!override`. Apply them with \
-                 --compat=spec.",
-                file.name,
-                path.join(".")
-            ));
-        }
-        merged = Some(match merged {
-            None => project,
-            Some(base) => merge::merge(base, project).map_err(|e| e.in_file(file.name))?,
-        });
-    }
-    let project = merged.ok_or_else(no_file)?;
-    let notices = loader.decoder.notices.into_iter();
-    let mut warnings: Vec<Warning> = notices.map(Warning::Notice).collect();
-    // Docker ignores `depends_on`, so a cycle is valid in its dialect.
-    if options.compat != Compat::Swarm
-        && let Err(cycle) = spec::check_cycles(&project)
-    {
-        warnings.push(Warning::Notice(format!(
-            "{}. None of these services can start first. Remove one from `depends_on`, or ignore \
-             that key with --compat=swarm.",
-            cycle.message
-        )));
-    }
-    warnings.extend(loader.ignored.into_warnings(&project));
-    Ok(Loaded { project, warnings, dialect })
+    let loader = Loader {
+        options,
+        dialect,
+        rules: dialect.rules(),
+        budget,
+        decoder: Decoder { options, dialect, budget, notices: Vec::new() },
+        ignored: Ignored::default(),
+        version: None,
+        sources: Vec::new(),
+        base_files: BTreeMap::new(),
+    };
+    let scope = Scope {
+        dir: options.working_dir.clone(),
+        env: Rc::new(options.env.clone()),
+        chain: Vec::new(),
+    };
+    let sources = files.iter().map(|file| Source {
+        name: file.name.to_owned(),
+        path: path::absolute(&scope.dir, file_name(file.name)),
+        text: file.text.to_owned(),
+    });
+    loader.load(sources.collect(), &scope)
 }
 
-pub(crate) fn no_file() -> ComposeError {
-    ComposeError::new("Specify a Compose file (with --compose-file)")
+fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
 }
 
 /// Reads a file, with an error as Docker's client gives it.
@@ -216,7 +193,7 @@ pub(crate) fn text_of(bytes: &[u8], path: &str) -> Result<String, ComposeError> 
 }
 
 /// Adds file, line and column to an error that does not have them yet.
-pub(crate) fn place(error: ComposeError, file: &str, root: &Node) -> ComposeError {
+fn place(error: ComposeError, file: &str, root: &Node) -> ComposeError {
     if error.file.is_some() {
         return error;
     }
@@ -229,105 +206,212 @@ pub(crate) fn place(error: ComposeError, file: &str, root: &Node) -> ComposeErro
     }
 }
 
+/// A file's text.
+struct Source {
+    /// Its name in errors.
+    name: String,
+    /// Its absolute path.
+    path: String,
+    text: String,
+}
+
+impl Source {
+    fn read(files: &dyn ReadFile, path: &str) -> Result<Self, ComposeError> {
+        let text = text_of(&read(files, path)?, path)?;
+        Ok(Self { name: path.to_owned(), path: path.to_owned(), text })
+    }
+}
+
+/// The context of one project: the main one, or one that is included.
+#[derive(Clone)]
+struct Scope {
+    /// Where relative paths start.
+    dir: String,
+    env: Rc<BTreeMap<String, String>>,
+    /// The files whose `include` led here, by their paths.
+    chain: Vec<String>,
+}
+
+/// A checked file, without what it extends and includes.
+struct File {
+    name: String,
+    /// Where the paths of files to extend start.
+    dir: String,
+    root: Value,
+    marks: Marks,
+}
+
 struct Loader<'a> {
     options: &'a Options,
+    dialect: Dialect,
+    rules: &'static Rules,
+    budget: &'a Budget<'a>,
     decoder: Decoder<'a>,
-    /// The version of the files so far; all must have the same.
-    version: Option<String>,
     ignored: Ignored,
+    /// The version of the files so far, if the dialect has versions.
+    version: Option<String>,
+    /// The files that are not decoded yet, to find the places of later errors.
+    sources: Vec<(String, Node)>,
+    /// The files that services extend, by path and directory.
+    base_files: BTreeMap<(String, String), Rc<File>>,
 }
 
 impl Loader<'_> {
-    fn file(&mut self, root: Value) -> Result<Project, ComposeError> {
-        let version = version(&root);
-        let first = self.version.get_or_insert_with(|| version.clone());
-        if *first != version {
-            return Err(ComposeError::new(format!(
-                "version mismatched between two composefiles : {first} and {version}"
-            ))
-            .at(&["version".to_owned()]));
-        }
-        refuse_forbidden(&root)?;
-        let root = match self.options.interpolation {
-            Interpolation::On => interpolate::interpolate(root, &self.options.env, Dialect::Swarm)?,
-            Interpolation::Off => root,
+    fn load(mut self, sources: Vec<Source>, scope: &Scope) -> Result<Loaded, ComposeError> {
+        let mut project = if self.rules.merges_before_decoding {
+            let root = self.merged_tree(sources, scope)?;
+            let project = self.lowered(root).and_then(|root| self.decode(root));
+            project.map_err(|error| self.place(error))?
+        } else {
+            self.merged_records(sources, scope)?
         };
-        let minor = minor(&version)?;
-        self.decoder.budget.charge_tree(&root)?;
-        schema::validate(&root, minor)?;
+        match order::check_cycles(&project) {
+            Err(cycle) if self.rules.refuses_cycles => return Err(self.place(cycle)),
+            Err(cycle) if self.options.compat != Compat::Swarm => {
+                self.decoder.notices.push(format!(
+                    "{}. None of these services can start first. Remove one from `depends_on`, or \
+                     ignore that key with --compat=swarm.",
+                    cycle.message
+                ));
+            }
+            _ => {}
+        }
+        project.version = self.version.unwrap_or_default();
+        let notices = self.decoder.notices.into_iter().map(Warning::Notice);
+        let warnings = notices.chain(self.ignored.into_warnings(&project)).collect();
+        Ok(Loaded { project, warnings, dialect: self.dialect })
+    }
+
+    /// The files of a project as one tree.
+    fn merged_tree(&mut self, sources: Vec<Source>, scope: &Scope) -> Result<Value, ComposeError> {
+        let mut scope = scope.clone();
+        scope.chain.extend(sources.first().map(|source| source.path.clone()));
+        let mut merged = Value::Object(Map::new());
+        for source in sources {
+            let file = Rc::new(self.file(source, &scope)?);
+            let mut root = self.with_extends(&file, &scope)?;
+            self.include(&mut root, &file, &scope)?;
+            merged =
+                merge::trees(merged, root, &file.marks, &[]).map_err(|error| self.place(error))?;
+        }
+        Ok(merged)
+    }
+
+    /// The files of a project, each decoded by itself.
+    fn merged_records(
+        &mut self,
+        sources: Vec<Source>,
+        scope: &Scope,
+    ) -> Result<Project, ComposeError> {
+        let mut merged: Option<Project> = None;
+        for source in sources {
+            let File { name, root, marks, .. } = self.file(source, scope)?;
+            let project = self.decode(root).map_err(|error| self.place(error))?;
+            self.sources.clear();
+            if self.options.compat != Compat::Swarm
+                && let Some(path) = marks.keys().next()
+            {
+                self.decoder.notices.push(format!(
+                    "{name}: {}: Docker's dialect ignores `!reset` and `!override`. Apply them \
+                     with --compat=spec.",
+                    path.join(".")
+                ));
+            }
+            merged = Some(match merged {
+                None => project,
+                Some(base) => merge::projects(base, project).map_err(|e| e.in_file(&name))?,
+            });
+        }
+        Ok(merged.unwrap_or_default())
+    }
+
+    fn file(&mut self, source: Source, scope: &Scope) -> Result<File, ComposeError> {
+        let Source { name, text, .. } = source;
+        if self.sources.len() == FILES_MAX {
+            let why = format!("a project may consist of at most {FILES_MAX} files");
+            return Err(ComposeError::new(why).in_file(&name));
+        }
+        let node = parse::parse(&text).map_err(|error| {
+            match self.rules.reports_empty_files && text_is_empty(&text) {
+                true => ComposeError::new("empty compose file").in_file(&name),
+                false => error.in_file(&name),
+            }
+        })?;
+        let marks = node.marks();
+        let root = self.checked(&node, &marks, scope);
+        let root = root.map_err(|error| place(error, &name, &node));
+        self.sources.push((name.clone(), node));
+        Ok(File { name, dir: scope.dir.clone(), root: root?, marks })
+    }
+
+    fn checked(
+        &mut self,
+        node: &Node,
+        marks: &Marks,
+        scope: &Scope,
+    ) -> Result<Value, ComposeError> {
+        let mut root = node.value();
+        // Every file stays in memory unchanged, for error positions. The first has its own limits.
+        if !self.sources.is_empty() {
+            self.budget.charge_tree(&root)?;
+        }
+        if self.rules.merges_before_decoding {
+            root = merge::without_resets(root, marks);
+        }
+        if self.rules.has_versions {
+            version::check(&root, &mut self.version)?;
+        } else if let Value::Object(map) = &mut root {
+            map.remove("version");
+        }
+        if self.options.interpolation == Interpolation::On {
+            root = interpolate::interpolate(root, &scope.env, self.dialect)?;
+        }
+        schema::validate(&root, self.rules.schema, version::minor(self.version.as_deref())?)?;
+        if self.rules.merges_before_decoding {
+            root = paths::resolve(root, &scope.dir);
+        }
+        self.budget.charge_tree(&root)?;
+        Ok(root)
+    }
+
+    /// The services of the active profiles, in the forms that the model reads.
+    fn lowered(&self, root: Value) -> Result<Value, ComposeError> {
+        let from_env = self.options.env.get("COMPOSE_PROFILES").map_or("", String::as_str);
+        let from_env = from_env.split(',').map(str::trim).filter(|name| !name.is_empty());
+        let profiles = self.options.profiles.iter().cloned().chain(from_env.map(str::to_owned));
+        lower::lower(order::choose(root, &Vec::from_iter(profiles))?)
+    }
+
+    fn decode(&mut self, root: Value) -> Result<Project, ComposeError> {
         self.ignored.collect(&root);
-        let Value::Object(root) = root else {
+        let Value::Object(mut root) = root else {
             return Err(ComposeError::new("top-level object must be a mapping"));
         };
-        let project = self.decoder.project(root, minor)?;
-        Ok(Project { version, ..project })
+        let services = root.get_mut("services").and_then(Value::as_object_mut);
+        for service in services.into_iter().flat_map(Map::values_mut) {
+            label_file::resolve(service, &self.options.env, self.budget)?;
+        }
+        self.decoder.project(root, version::minor(self.version.as_deref())?)
     }
-}
 
-/// The file's version; the newest if it states none, or only `3`.
-fn version(root: &Value) -> String {
-    let text = match root.get("version") {
-        None => String::new(),
-        Some(Value::String(text)) => text.clone(),
-        Some(other) => other.to_string(),
-    };
-    match text.as_str() {
-        "" | "3" => format!("3.{NEWEST}"),
-        _ => text,
-    }
-}
-
-fn minor(version: &str) -> Result<u8, ComposeError> {
-    let minor = version.strip_prefix("3.").and_then(|minor| {
-        let number: u8 = minor.parse().ok()?;
-        (number.to_string() == minor && number <= NEWEST).then_some(number)
-    });
-    minor.ok_or_else(|| {
-        ComposeError::new(format!("unsupported Compose file version: {version}"))
-            .at(&["version".to_owned()])
-            .hint(format!("omit `version`, or use one from 3.0 to 3.{NEWEST}"))
-    })
-}
-
-const FORBIDDEN: &[Forbidden] = &[
-    ("cpu_quota", LIMITS_ELSEWHERE),
-    ("cpu_shares", LIMITS_ELSEWHERE),
-    ("cpuset", LIMITS_ELSEWHERE),
-    ("extends", "Support for `extends` is not implemented yet."),
-    ("mem_limit", LIMITS_ELSEWHERE),
-    ("memswap_limit", LIMITS_ELSEWHERE),
-    (
-        "volume_driver",
-        "Instead of setting the volume driver on the service, define a volume using the top-level \
-         `volumes` option and specify the driver there.",
-    ),
-    (
-        "volumes_from",
-        "To share a volume between services, define it using the top-level `volumes` option and \
-         reference it from each service that shares it using the service-level `volumes` option.",
-    ),
-];
-const LIMITS_ELSEWHERE: &str = "Set resource limits using deploy.resources";
-
-fn services(root: &Value) -> impl Iterator<Item = (&String, &Map<String, Value>)> {
-    let services = root.get("services").and_then(Value::as_object);
-    services.into_iter().flatten().filter_map(|(name, service)| Some((name, service.as_object()?)))
-}
-
-fn refuse_forbidden(root: &Value) -> Result<(), ComposeError> {
-    let mut found: BTreeSet<Forbidden> = BTreeSet::new();
-    let mut first: Option<[String; 3]> = None;
-    for (name, service) in services(root) {
-        for entry in FORBIDDEN.iter().filter(|(key, _)| service.contains_key(*key)) {
-            first.get_or_insert_with(|| ["services".into(), name.clone(), entry.0.into()]);
-            found.insert(*entry);
+    fn in_file(&self, error: ComposeError, file: &File) -> ComposeError {
+        match self.sources.iter().rev().find(|(name, _)| *name == file.name) {
+            Some((name, node)) => place(error, name, node),
+            None => error.in_file(&file.name),
         }
     }
-    let Some(first) = first else { return Ok(()) };
-    let lines: Vec<String> = found.iter().map(|(key, why)| format!("`{key}`: {why}")).collect();
-    let mut error = ComposeError::new("Configuration contains forbidden properties")
-        .at(&first)
-        .hint(lines.join("; "));
-    error.forbidden = found.into_iter().collect();
-    Err(error)
+
+    /// Locates an error found after merging, in the last file that has most of its path.
+    fn place(&self, error: ComposeError) -> ComposeError {
+        let found = self.sources.iter().max_by_key(|(_, node)| node.find(&error.path).1);
+        match found {
+            Some((name, node)) if error.file.is_none() => place(error, name, node),
+            _ => error,
+        }
+    }
+}
+
+/// Whether there is nothing but comments.
+fn text_is_empty(text: &str) -> bool {
+    text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#'))
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use skep_api::CollectMap;
 
 use crate::model::{Build, EnvFile, FileReference, Port, ServiceNetwork, VolumeMount};
@@ -106,6 +106,16 @@ pub(crate) fn hosts<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<String>, D::E
         _ => Vec::new(),
     };
     Ok(entries.into_iter().map(|entry| without_brackets(&entry)).collect())
+}
+
+/// `{a: 1, b: [2, 3]}` as `[a=1, b=2, b=3]`.
+pub(crate) fn host_entries(hosts: &Map<String, Value>) -> Vec<String> {
+    let mut entries = Vec::new();
+    for (name, addresses) in hosts {
+        let addresses = addresses.as_array().map_or(std::slice::from_ref(addresses), Vec::as_slice);
+        entries.extend(addresses.iter().map(|address| format!("{name}={}", text(address))));
+    }
+    entries
 }
 
 /// `name:[::1]` is `name:::1`.

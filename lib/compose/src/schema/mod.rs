@@ -20,7 +20,7 @@ pub(crate) use objects::ROOT;
 pub(crate) use service::SERVICE;
 pub(crate) use spec::SPEC_ROOT;
 pub(crate) use suggest::nearest;
-pub(crate) use validate::{validate, validate_spec};
+pub(crate) use validate::validate;
 
 /// The newest minor version of format 3, and the one a file without `version` has.
 pub(crate) const NEWEST: u8 = 13;

@@ -10,27 +10,22 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 
 use super::suggest;
-use super::{Items, NEWEST, Object, Other, ROOT, Rule, SPEC_ROOT, Schema, Type};
+use super::{Items, Object, Other, Rule, Schema, Type};
 use crate::duration::GoDuration;
 use crate::{ComposeError, path, ports};
 
 /// How many breaches are collected. Only one is shown, and each costs a search for a hint.
 const BREACHES_MAX: usize = 1000;
 
-/// Checks a whole file against format 3.`minor`.
-pub(crate) fn validate(root: &Value, minor: u8) -> Result<(), ComposeError> {
-    check(&Schema::Object(&ROOT), root, minor)
-}
-
-/// Checks a whole file against the compose specification.
-pub(crate) fn validate_spec(root: &Value) -> Result<(), ComposeError> {
-    check(&Schema::Object(&SPEC_ROOT), root, NEWEST)
-}
-
-fn check(schema: &Schema, root: &Value, minor: u8) -> Result<(), ComposeError> {
+/// Checks a whole file against a schema, with the keys of format 3.`minor`.
+pub(crate) fn validate(
+    root: &Value,
+    schema: &'static Object,
+    minor: u8,
+) -> Result<(), ComposeError> {
     let mut found = Findings::default();
     let mut walk = Walk { minor, path: Vec::new() };
-    walk.node(schema, root, &mut found);
+    walk.node(&Schema::Object(schema), root, &mut found);
     match found.violations.is_empty() {
         true => Ok(()),
         false => Err(most_specific(&found.violations)),

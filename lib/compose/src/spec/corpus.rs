@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::{dotenv, merge, template};
-use crate::parse;
+use super::dotenv;
+use crate::{Dialect, merge, parse, template};
 
 fn data(path: &str) -> PathBuf {
     Path::new(&std::env::var("SKEP_COMPOSE_CORPUS").expect("SKEP_COMPOSE_CORPUS"))
@@ -29,12 +29,12 @@ fn text<'a>(value: &'a Value, key: &str) -> &'a str {
 #[ignore = "needs SKEP_COMPOSE_CORPUS"]
 fn templates_come_out_as_from_compose_go() {
     let file = json("template-cases.json");
-    let variables = file["vars"].as_object().unwrap();
-    let lookup = |name: &str| variables.get(name).map(|value| value.as_str().unwrap().to_owned());
+    let variables: BTreeMap<String, String> = serde_json::from_value(file["vars"].clone()).unwrap();
+    let lookup = |name: &str| variables.get(name);
     let cases = file["cases"].as_array().unwrap();
     assert_eq!(cases.len(), 67);
     for case in cases {
-        let result = template::substitute(text(case, "template"), &lookup);
+        let result = template::substitute(text(case, "template"), &lookup, Dialect::Spec);
         match case.get("error_contains").and_then(Value::as_str) {
             Some(part) => {
                 let error = result.expect_err(text(case, "template")).to_string();
@@ -160,7 +160,7 @@ fn files_are_merged_as_by_compose_go() {
             (node.value(), node.marks())
         };
         let ((base, _), (over, marks)) = (tree("0.yml"), tree("1.yml"));
-        let merged = merge::merge(base, over, &marks, &[]).unwrap();
+        let merged = merge::trees(base, over, &marks, &[]).unwrap();
         assert_eq!(merged, tree("expected.yml").0, "{}", dir.display());
     }
 }

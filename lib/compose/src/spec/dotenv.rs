@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::ComposeError;
 use crate::load::text_of;
-use crate::spec::template::substitute;
+use crate::template::substitute;
+use crate::{ComposeError, Dialect};
 
 /// The total size of a file's values. Each line can double earlier ones, so thirty could exhaust
 /// memory; a real file has a few KB.
@@ -161,7 +161,7 @@ impl<'a> Reader<'a> {
 
     fn expand(&self, text: &str) -> Result<String, String> {
         let lookup = |name: &str| self.outer.get(name).or_else(|| self.out.get(name));
-        substitute(text, &lookup).map_err(|error| error.to_string())
+        substitute(text, &lookup, Dialect::Spec).map_err(|error| error.to_string())
     }
 }
 

@@ -9,7 +9,7 @@ use crate::budget::Budget;
 use crate::{ComposeError, load, short};
 
 /// Adds the labels of the service's files. Later files win, and `labels` wins over all of them.
-pub(super) fn resolve(
+pub(crate) fn resolve(
     service: &mut Value,
     env: &BTreeMap<String, String>,
     budget: &Budget<'_>,

@@ -3,12 +3,10 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::interpolate::{self, Cast};
-use crate::load::Dialect;
-use crate::{ComposeError, path, volume};
+use crate::{ComposeError, interpolate, short, volume};
 
 /// The tree as the model reads it.
-pub(crate) fn lower(mut root: Map<String, Value>) -> Result<Map<String, Value>, ComposeError> {
+pub(crate) fn lower(mut root: Value) -> Result<Value, ComposeError> {
     for section in ["services", "networks", "volumes", "secrets", "configs"] {
         if let Some(Value::Object(entries)) = root.get_mut(section) {
             for (name, entry) in
@@ -18,7 +16,7 @@ pub(crate) fn lower(mut root: Map<String, Value>) -> Result<Map<String, Value>, 
                     *entry = json!({});
                 }
                 let mut path = vec![section.to_owned(), name.clone()];
-                cast(entry, &mut path)?;
+                interpolate::cast_all(entry, &mut path)?;
                 if let Some(entry) = entry.as_object_mut() {
                     match section {
                         "services" => service(entry, &path)?,
@@ -29,51 +27,6 @@ pub(crate) fn lower(mut root: Map<String, Value>) -> Result<Map<String, Value>, 
         }
     }
     Ok(root)
-}
-
-/// Casts strings to the expected numbers and booleans.
-fn cast(value: &mut Value, path: &mut Vec<String>) -> Result<(), ComposeError> {
-    match value {
-        Value::Object(map) => {
-            for (key, value) in map {
-                path.push(key.clone());
-                cast(value, path)?;
-                path.pop();
-            }
-        }
-        Value::Array(items) => {
-            for (index, item) in items.iter_mut().enumerate() {
-                path.push(format!("[{index}]"));
-                cast(item, path)?;
-                path.pop();
-            }
-        }
-        Value::String(text) => {
-            let shown = interpolate::shown(path);
-            // A string is a `chmod` mode; a number was read by YAML's rules, `0440` as octal too.
-            if ["services.*.secrets.[].mode", "services.*.configs.[].mode"]
-                .iter()
-                .any(|pattern| interpolate::fits(pattern, &shown))
-                && let Ok(mode) = u32::from_str_radix(text, 8)
-            {
-                *value = json!(mode);
-                return Ok(());
-            }
-            match interpolate::cast_for(&shown, Dialect::Spec) {
-                // `published: ""` is unset.
-                Some(Cast::Integer) if text.is_empty() => *value = Value::Null,
-                Some(cast) => {
-                    *value = interpolate::cast_text(text, cast).map_err(|why| {
-                        ComposeError::new(format!("{}: {why}", path::display(&shown)))
-                            .at(&interpolate::place(path))
-                    })?;
-                }
-                None => {}
-            }
-        }
-        _ => {}
-    }
-    Ok(())
 }
 
 fn service(service: &mut Map<String, Value>, at: &[String]) -> Result<(), ComposeError> {
@@ -91,11 +44,6 @@ fn service(service: &mut Map<String, Value>, at: &[String]) -> Result<(), Compos
         let parts = ["source", "target", "permissions"].map(|key| device[key].as_str());
         let parts = parts.into_iter().flatten().filter(|part| !part.is_empty());
         *device = Value::String(Vec::from_iter(parts).join(":"));
-    }
-    for (index, port) in list(service, "ports").enumerate() {
-        if let Some(port) = port.as_object_mut() {
-            published(port).map_err(|error| error.at(&inside(at, "ports", index)))?;
-        }
     }
     for (index, volume) in list(service, "volumes").enumerate() {
         if let Some(size) = volume.get_mut("tmpfs").and_then(|tmpfs| tmpfs.get_mut("size")) {
@@ -196,28 +144,8 @@ fn hosts(service: &mut Map<String, Value>) {
     if !map.values().any(Value::is_array) {
         return;
     }
-    let mut entries = Vec::new();
-    for (name, addresses) in map {
-        match addresses {
-            Value::Array(items) => {
-                let texts = items.iter().filter_map(Value::as_str);
-                entries.extend(texts.map(|address| json!(format!("{name}={address}"))));
-            }
-            one => entries.push(json!(format!("{name}={}", one.as_str().unwrap_or_default()))),
-        }
-    }
-    service.insert("extra_hosts".to_owned(), Value::Array(entries));
-}
-
-/// `published: "8080"`; choosing from a range is unsupported.
-fn published(port: &mut Map<String, Value>) -> Result<(), ComposeError> {
-    let Some(Value::String(text)) = port.get("published") else { return Ok(()) };
-    let number: u16 = text.parse().map_err(|_| {
-        ComposeError::new(format!("published: {text:?} is not a port"))
-            .hint("use one number from 1 to 65535, or omit it for an automatic port")
-    })?;
-    port.insert("published".to_owned(), json!(number));
-    Ok(())
+    let entries = json!(short::host_entries(map));
+    service.insert("extra_hosts".to_owned(), entries);
 }
 
 /// A network, volume, secret or config.

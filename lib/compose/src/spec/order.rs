@@ -8,11 +8,10 @@ use crate::ComposeError;
 use crate::model::Project;
 
 /// Removes services with inactive profiles. The dependencies of the rest must exist.
-pub(crate) fn choose(
-    mut root: Map<String, Value>,
-    profiles: &[String],
-) -> Result<Map<String, Value>, ComposeError> {
-    let Some(Value::Object(services)) = root.remove("services") else { return Ok(root) };
+pub(crate) fn choose(mut root: Value, profiles: &[String]) -> Result<Value, ComposeError> {
+    let Some(Value::Object(services)) = root.get_mut("services").map(Value::take) else {
+        return Ok(root);
+    };
     let wanted = |service: &Value| {
         let own: Vec<&str> = service
             .get("profiles")
@@ -35,7 +34,7 @@ pub(crate) fn choose(
     for (name, service) in &mut chosen {
         check_dependencies(name, service, &names, &left)?;
     }
-    root.insert("services".to_owned(), Value::Object(chosen));
+    root["services"] = Value::Object(chosen);
     Ok(root)
 }
 

@@ -4,8 +4,9 @@ use std::rc::Rc;
 
 use serde_json::{Map, Value};
 
-use super::{File, Loader, Scope, Source, file_name, with_env_files};
-use crate::{ComposeError, load, path};
+use super::{File, Loader, Scope, Source, file_name};
+use crate::spec::with_env_files;
+use crate::{ComposeError, path};
 
 /// The longest directory of an included project: it is prefixed to every relative path.
 const DIRECTORY_BYTES_MAX: usize = 1024;
@@ -27,7 +28,7 @@ impl Loader<'_> {
                 Ok(found) => found,
                 Err(error) => return Err(self.in_file(error.at(&at), file)),
             };
-            let model = self.model(sources, &inner)?;
+            let model = self.merged_tree(sources, &inner)?;
             import(model, root).map_err(|error| self.in_file(error.at(&at), file))?;
         }
         Ok(())
@@ -78,13 +79,8 @@ impl Loader<'_> {
         let env = (*scope.env).clone();
         let env = Rc::new(with_env_files(env, &dir, &env_files, self.budget)?);
         self.budget.charge_texts(env.keys().chain(env.values()))?;
-        let sources = paths
-            .iter()
-            .map(|path| {
-                let text = load::text_of(&load::read(self.budget, path)?, path)?;
-                Ok(Source { name: path.clone(), path: path.clone(), text })
-            })
-            .collect::<Result<_, ComposeError>>()?;
+        let sources = paths.iter().map(|path| Source::read(self.budget, path));
+        let sources = sources.collect::<Result<_, _>>()?;
         Ok((sources, Scope { dir, env, chain: scope.chain.clone() }))
     }
 }

@@ -4,8 +4,8 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use super::{File, Loader, Scope, Source, file_name, merge};
-use crate::{ComposeError, load, path};
+use super::{File, Loader, Scope, Source, file_name};
+use crate::{ComposeError, merge, path};
 
 /// How many services may extend each other in a row. Each may add its lists to those before it, so
 /// that this bounds how much a file can grow by being read.
@@ -78,7 +78,7 @@ impl Loader<'_> {
             return Err(self.in_file(error.at(&here), file));
         }
         let base = self.extended(&base, base_name, scope, chain)?;
-        merge::merge(base, service, &file.marks, &at).map_err(|error| self.in_file(error, file))
+        merge::trees(base, service, &file.marks, &at).map_err(|error| self.in_file(error, file))
     }
 
     fn base_file(
@@ -92,20 +92,12 @@ impl Loader<'_> {
         if let Some(file) = self.base_files.get(&key) {
             return Ok(Rc::clone(file));
         }
-        let text = load::text_of(&load::read(self.budget, &path)?, &path)?;
+        let source = Source::read(self.budget, &path)?;
         let dir = path[..path.len() - file_name(&path).len()].trim_end_matches('/').to_owned();
         let dir = if dir.is_empty() { "/".to_owned() } else { dir };
-        let source = Source { name: path.clone(), path, text };
         let file = Rc::new(self.file(source, &Scope { dir, ..scope.clone() })?);
         self.base_files.insert(key, Rc::clone(&file));
         Ok(file)
-    }
-
-    pub(super) fn in_file(&self, error: ComposeError, file: &File) -> ComposeError {
-        match self.sources.iter().rev().find(|(name, _)| *name == file.name) {
-            Some((name, node)) => load::place(error, name, node),
-            None => error.in_file(&file.name),
-        }
     }
 }
 
