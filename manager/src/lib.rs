@@ -6,6 +6,9 @@
 //!
 //! It does not depend on the worker, which uses gRPC even on the same node.
 
+// The futures of the longest calls nest deeper than the default allows for proving `Send`.
+#![recursion_limit = "256"]
+
 mod access;
 mod backup;
 mod backup_stacks;

@@ -13,7 +13,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use axum::middleware::{from_fn, from_fn_with_state};
+use axum::middleware::from_fn_with_state;
 use futures_util::stream::{self, Stream};
 use parking_lot::Mutex;
 use skep_api::{
@@ -27,7 +27,6 @@ use skep_wire::{MESSAGE_BYTES_MAX, pb};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
 
 use self::join::JOINING_FILE;
 pub use self::join::has_interrupted_join;
@@ -35,11 +34,11 @@ use crate::FEATURE_LEVEL;
 use crate::access::rights_of;
 use crate::ca::{self, Ca};
 use crate::clock;
-use crate::continuous_backup::{Backups, Peers};
-use crate::control::{BackupService, Called, Control, ResolveImage, StoreService, TenantService};
+use crate::continuous_backup::Backups;
+use crate::control::{BackupService, Control, ResolveImage, StoreService};
 use crate::crypt::{NodeSeal, random};
 use crate::dispatcher::Dispatcher;
-use crate::forward::{Forward, admit, forward};
+use crate::forward::{Forward, admit};
 use crate::images::{self, Blobs, Transfers};
 use crate::keys::{KEY_FILE, KeyError, KeyRing};
 use crate::lead::Duties;
@@ -47,10 +46,10 @@ use crate::level::too_old;
 use crate::lock::{Applied, Autolock};
 use crate::logs::Logs;
 use crate::notify::Notifier;
-use crate::raft::{Dial, Group, Links, Membership, RaftService, StartError, StartMode};
+use crate::raft::{Dial, Group, Links, StartError, StartMode};
 use crate::storage::{DB_FILE, Db, DbError, StoreReader};
-use crate::timekeeper::{self, ClockService};
-use crate::web_ui::{WebUiService, WebUiSlot};
+use crate::timekeeper::{self};
+use crate::web_ui::WebUiSlot;
 
 /// A manager's data directory and dependencies.
 pub struct ManagerConfig {

@@ -92,12 +92,16 @@ impl fmt::Display for NodeCondition {
 }
 
 impl Node {
-    /// Whether it last described itself with an earlier feature level, and is not known to be down.
-    /// The managers refuse its calls, so they leave its tasks alone until it is upgraded.
+    /// Whether it last described itself as a release whose calls the managers refuse.
+    pub fn has_earlier_protocol(&self) -> bool {
+        // Those are the levels up to release 0.7.0. Level 0 has not described itself yet.
+        (1..=10).contains(&self.description.level)
+    }
+
+    /// Whether it has an earlier protocol, and is not known to be down. The managers then leave its
+    /// tasks alone until it is upgraded.
     pub fn is_held(&self) -> bool {
-        // Level 0 is a node that has not described itself yet.
-        (1..crate::membership::FEATURE_LEVEL).contains(&self.description.level)
-            && self.status.state != crate::NodeState::Down
+        self.has_earlier_protocol() && self.status.state != crate::NodeState::Down
     }
 
     /// The conditions that the node reported, and a wrong clock that the leader noticed.

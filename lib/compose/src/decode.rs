@@ -12,7 +12,7 @@ use crate::dialect::Dialect;
 use crate::load::Options;
 use crate::model::{Project, Service};
 use crate::short::whole_numbers;
-use crate::{ComposeError, environment, host_ip, path, ports, volume};
+use crate::{ComposeError, environment, path, ports, volume};
 
 /// The most ports that one file may publish: all of them. A range of a few characters can expand to
 /// 65,536.
@@ -62,11 +62,10 @@ impl Decoder<'_> {
         let mut out = BTreeMap::new();
         // Sorted by name, so that messages have a stable order.
         let sorted: BTreeMap<String, Value> = section.into_iter().collect_map();
-        for (name, value) in sorted {
+        for (name, mut value) in sorted {
             let path = ["services".to_owned(), name.clone()];
-            let addresses = host_ip::read(&value).map_err(|error| error.at(&path))?;
+            ports::normalize_addresses(&mut value).map_err(|error| error.at(&path))?;
             let mut service: Service = decode(value, &path)?;
-            host_ip::store(&mut service, addresses);
             let options = self.options;
             environment::resolve(&mut service, options, self.dialect, self.budget)
                 .map_err(|error| error.at(&path).under("env_file"))?;

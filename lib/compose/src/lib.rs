@@ -36,7 +36,6 @@ pub mod discover;
 mod duration;
 mod environment;
 mod error;
-mod host_ip;
 mod ignored;
 mod interpolate;
 mod load;

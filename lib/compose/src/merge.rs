@@ -20,7 +20,7 @@ use skep_api::OrderBy;
 use crate::model::{Project, Service};
 use crate::parse::Mark;
 use crate::short::{self, text};
-use crate::{ComposeError, Dialect, host_ip, path};
+use crate::{ComposeError, Dialect, path};
 use unique::{before_equals, unique};
 
 /// How many address pools are merged: each is compared with all others, and a network uses one.
@@ -69,18 +69,12 @@ fn merge_service(name: &str, base: &Service, over: &Service) -> Result<Service, 
 }
 
 fn tree(name: &str, service: &Service) -> Result<Value, ComposeError> {
-    let mut tree = serde_json::to_value(service).map_err(|error| unmergeable(name, &error))?;
-    host_ip::restore(service, &mut tree, Dialect::Spec);
-    Ok(tree)
+    serde_json::to_value(service).map_err(|error| unmergeable(name, &error))
 }
 
 fn record(name: &str, tree: Value) -> Result<Service, ComposeError> {
-    let addresses = host_ip::read(&tree)?;
     // Reuse the file deserializer: a second one for services would add 50 KB.
-    let mut service =
-        serde_path_to_error::deserialize(tree).map_err(|error| unmergeable(name, error.inner()))?;
-    host_ip::store(&mut service, addresses);
-    Ok(service)
+    serde_path_to_error::deserialize(tree).map_err(|error| unmergeable(name, error.inner()))
 }
 
 fn unmergeable(name: &str, error: &serde_json::Error) -> ComposeError {

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use serde_json::Value;
 
+use crate::ComposeError;
 use crate::model::Port;
 
 /// A short form, understood.
@@ -51,6 +52,18 @@ pub(crate) fn short_form(entry: &Value) -> Option<ShortPorts> {
     }
 }
 
+/// Gives each `host_ip` in a service's long forms the one spelling that [`Port`] reads.
+pub(crate) fn normalize_addresses(service: &mut Value) -> Result<(), ComposeError> {
+    let entries = service.get_mut("ports").and_then(Value::as_array_mut).into_iter().flatten();
+    for written in entries.filter_map(|entry| entry.get_mut("host_ip")) {
+        let address = address(written.as_str().unwrap_or_default()).map_err(|message| {
+            ComposeError::new(message).hint("`host_ip` is an address such as 127.0.0.1")
+        })?;
+        *written = serde_json::json!(address);
+    }
+    Ok(())
+}
+
 /// Parses a host address. An empty or unspecified address is `None`.
 pub(crate) fn address(text: &str) -> Result<Option<IpAddr>, String> {
     match text.trim_start_matches('[').trim_end_matches(']') {
@@ -85,6 +98,7 @@ impl ShortPorts {
                 target: target.into(),
                 published: published.into(),
                 protocol: self.protocol.clone(),
+                host_ip: self.host_ip,
             })
         });
         ports.collect()

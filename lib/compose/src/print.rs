@@ -6,11 +6,12 @@
 //! mistyped indentation, and a text that overrides the direction in which a terminal shows it.
 
 use serde_json::{Map, Value};
+use std::net::IpAddr;
 
 use crate::model::Project;
 use crate::parse::spaces::is_unusual;
 use crate::scalar::{self, Scalar};
-use crate::{Dialect, host_ip, number};
+use crate::{Dialect, number};
 
 /// The project as YAML, ending with a line break.
 #[must_use]
@@ -36,8 +37,17 @@ pub fn print_spec(project: &Project) -> String {
 
 fn tree(project: &Project, dialect: Dialect) -> serde_json::Result<Value> {
     let mut tree = serde_json::to_value(project)?;
-    for (name, service) in &project.services {
-        host_ip::restore(service, &mut tree["services"][name], dialect);
+    // Docker's dialect has addresses only in the short form.
+    for (name, service) in project.services.iter().filter(|_| dialect == Dialect::Swarm) {
+        for (index, port) in service.ports.iter().enumerate().filter(|it| it.1.mode == "ingress") {
+            let ip = match port.host_ip {
+                None => continue,
+                Some(IpAddr::V4(ip)) => ip.to_string(),
+                Some(IpAddr::V6(ip)) => format!("[{ip}]"),
+            };
+            tree["services"][name]["ports"][index] =
+                format!("{ip}:{}:{}/{}", port.published, port.target, port.protocol).into();
+        }
     }
     Ok(tree)
 }

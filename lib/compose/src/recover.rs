@@ -16,7 +16,6 @@ use skep_api::{
 
 use crate::convert::StackSpec;
 use crate::duration::GoDuration;
-use crate::host_ip;
 use crate::model::{
     self, Condition, Config, Dependencies, Deploy, DiscreteResource, Extensions, FileReference,
     GenericResource, Limits, Logging, Network, Port, Project, Reservations, Secret, Service,
@@ -72,8 +71,7 @@ pub fn recover(stack: &str, spec: &StackSpec, networks: &BTreeMap<String, String
     }
     for service in &spec.services {
         let key = recovery.key(&service.name);
-        let mut recovered = recovery.service(&key, service, &keys, &mut project);
-        host_ip::store(&mut recovered, service.endpoint.ports.iter().map(|port| port.host_ip));
+        let recovered = recovery.service(&key, service, &keys, &mut project);
         project.services.insert(key, recovered);
     }
     for network in &spec.networks {
@@ -318,6 +316,7 @@ fn file_reference(source: String, target: &FileTarget) -> FileReference {
 
 fn port(port: &PortConfig) -> Port {
     Port {
+        host_ip: port.host_ip,
         mode: if port.mode == PublishMode::Host { "host".to_owned() } else { String::new() },
         target: u64::from(port.target),
         published: u64::from(port.published),

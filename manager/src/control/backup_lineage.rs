@@ -4,7 +4,6 @@ use skep_api::Result;
 use skep_manager_core::backup::BackupSettings;
 use skep_wire::{pb, to_status};
 use tonic::Request;
-use tonic::service::Routes;
 
 use super::continuous_backup::BackupService;
 use crate::continuous_backup::disabled;

@@ -16,7 +16,7 @@ use skep_manager_core::replication::{
 };
 use skep_manager_core::{Removal, Retirement, StoreCopy, StoreName, View, sole_data_warnings};
 use skep_wire::pb::store_job_reply::Reply;
-use skep_wire::{Job, STORE_DATA_BYTES_MAX, pb, to_status};
+use skep_wire::{Job, pb, to_status};
 use tokio::sync::mpsc;
 use tonic::{Request, Status, Streaming};
 

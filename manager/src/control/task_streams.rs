@@ -21,7 +21,6 @@ use skep_manager_core::{
     wake_for_stream,
 };
 use skep_wire::pb::store_job_reply::Reply;
-use skep_wire::task_stream::INPUT_BYTES_MAX;
 use skep_wire::{Job, pb, to_status};
 use tokio::sync::mpsc;
 use tokio::time::Instant;

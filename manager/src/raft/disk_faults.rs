@@ -4,7 +4,6 @@ use std::fmt;
 use std::time::Duration;
 
 use skep_api::{Error, NodeConditions};
-use skep_manager_core::FEATURE_LEVEL;
 use skep_raft::DiskFault;
 use tokio::time::Instant;
 
@@ -81,8 +80,8 @@ impl Group {
     pub(crate) fn no_leader(&self) -> Error {
         let error = no_leader();
         let view = self.reader().view();
-        let others = view.nodes().filter(|node| node.raft.is_some() && node.id != self.member.node);
-        let earlier = others.filter(|node| (1..FEATURE_LEVEL).contains(&node.description.level));
+        let others = view.nodes().filter(|node| node.seat.is_some() && node.id != self.member.node);
+        let earlier = others.filter(|node| node.has_earlier_protocol());
         let names = Vec::from_iter(earlier.map(|node| node.description.hostname.as_str()));
         if !names.is_empty() {
             return error.hint(format!(

@@ -11,7 +11,6 @@ use skep_wire::{pb, to_status};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::service::Routes as Services;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::control::caller;

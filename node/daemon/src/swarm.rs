@@ -13,11 +13,9 @@ use skep_images::ImageStore;
 use skep_runtime::Runtime;
 use skep_worker::{Binds, Exporter, Parting};
 use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard, watch};
-use tonic::service::Routes as Services;
 
 use self::addressing::NodeAddresses;
 use crate::config::NodeConfig;
-use crate::control::Service;
 use crate::data_directory::DataDirectory;
 use crate::identity::{
     Applicant, Identity, NodeKey, download_root, remote_address, request_certificate,

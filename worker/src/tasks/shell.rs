@@ -63,7 +63,7 @@ impl Sandboxes {
     async fn shell_image(&self) -> Result<(String, Arc<RunnableImage>), Error> {
         let mut assigned = self.shell.image.subscribe();
         drop(tokio::time::timeout(ASSIGNMENT_WAIT_MAX, assigned.wait_for(Option::is_some)).await);
-        let name = assigned.borrow().clone().ok_or_else(|| skep_api::shell::missing().error)?;
+        let name = assigned.borrow().clone().ok_or_else(skep_api::shell::missing)?;
         if self.images.component(&name).is_none() {
             Box::pin(self.fetcher.download_shell(&name)).await?;
         }

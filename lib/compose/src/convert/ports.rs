@@ -2,8 +2,8 @@
 
 use skep_api::{EndpointMode, EndpointSpec, OrderBy, PortConfig, Protocol, PublishMode};
 
+use crate::ComposeError;
 use crate::model::{Port, Service};
-use crate::{ComposeError, host_ip};
 
 /// The endpoint, with its ports sorted by published port.
 pub(crate) fn endpoint(service: &Service) -> Result<EndpointSpec, ComposeError> {
@@ -17,11 +17,6 @@ pub(crate) fn endpoint(service: &Service) -> Result<EndpointSpec, ComposeError> 
         }
     };
     let mut ports = service.ports.iter().map(port).collect::<Result<Vec<PortConfig>, _>>()?;
-    for (port, address) in ports.iter_mut().zip(host_ip::of(service)) {
-        if let Some(address) = address {
-            port.set_host_ip(address);
-        }
-    }
     ports.order_by_key(|port| port.published);
     Ok(EndpointSpec { mode, ports })
 }
@@ -30,9 +25,6 @@ pub(crate) fn endpoint(service: &Service) -> Result<EndpointSpec, ComposeError> 
 pub fn short_ports(text: &str) -> Result<Vec<PortConfig>, ComposeError> {
     let short = crate::ports::parse_short(text).map_err(ComposeError::new)?;
     let mut ports = short.expand().iter().map(port).collect::<Result<Vec<_>, _>>()?;
-    if let Some(address) = short.host_ip {
-        ports.iter_mut().for_each(|port| port.set_host_ip(address));
-    }
     ports.order_by_key(|port| port.target);
     Ok(ports)
 }
@@ -65,6 +57,6 @@ fn port(port: &Port) -> Result<PortConfig, ComposeError> {
         target: number("target", port.target)?,
         published: number("published", port.published)?,
         mode,
-        host_ip: None,
+        host_ip: port.host_ip,
     })
 }

@@ -244,6 +244,8 @@ record! {
         pub published: u64,
         /// `tcp` or `udp`; empty for the former.
         pub protocol: String,
+        /// The only address on which nodes open it.
+        pub host_ip: Option<std::net::IpAddr>,
     }
 
     /// A secret or config that a service uses.

@@ -475,8 +475,8 @@ fn forget_incomplete(index: &mut Index, blobs: &Blobs) {
     }
 }
 
-fn no_such_image(name: &str) -> ImageError {
-    ImageError::NoSuchImage { name: crate::name::excerpt(name), asked: None }
+fn no_such_image(name: impl AsRef<str>) -> ImageError {
+    ImageError::NoSuchImage { name: crate::name::excerpt(name.as_ref()), asked: None }
 }
 
 /// Runs file work on the store off the async threads.

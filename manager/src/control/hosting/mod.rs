@@ -10,9 +10,8 @@ mod starter;
 use skep_api::{CollectMap, Digest, Error, Result, excerpt};
 use skep_manager_core::admit_put_image;
 use skep_manager_core::hosting::{Deletion, TenantTemplate, admit_share_image};
-use skep_wire::{MESSAGE_BYTES_MAX, pb};
+use skep_wire::pb;
 use tonic::Request;
-use tonic::service::Routes;
 
 pub(super) use self::deletions::blocked_deletions;
 pub(crate) use self::loans::LoanService;

@@ -5,7 +5,7 @@ use prost::Message;
 use skep_api::{Error, ErrorKind, Result, StoreRecord};
 use skep_manager_core::{StoreName, View, note_action};
 use skep_wire::pb::access_store::Access;
-use skep_wire::{Job, STORE_DATA_BYTES_MAX, pb, to_status};
+use skep_wire::{Job, pb, to_status};
 use tonic::{Request, Response, Status};
 
 use super::{StoreService, ready_node};

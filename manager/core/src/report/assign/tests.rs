@@ -14,7 +14,7 @@ fn on(cluster: &Cluster, node: &str) -> BTreeMap<AssignmentKey, AssignmentItem> 
     let view = cluster.view();
     let mut items = assignments(&view, view.find_node(node).expect(node).id);
     // Every node gets its settings.
-    items.remove(&skep_api::Item::Node(Default::default()).encode().key());
+    items.remove(&AssignmentKey::Node);
     items
 }
 

@@ -41,7 +41,7 @@ pub(super) fn field(candidates: &Candidates<'_>, view: &View, want: &Want<'_>) -
         let summaries = candidates.summaries();
         let mut field =
             Field { homes: vec![None; summaries.len()], branches: vec![FieldBranch::default()] };
-        let mut known: BTreeMap<(u32, &str), u32> = BTreeMap::new();
+        let mut known: BTreeMap<(u32, Cow<str>), u32> = BTreeMap::new();
         for (at, summary) in
             summaries.iter().enumerate().filter(|(_, summary)| want.suits(&summary.node))
         {

@@ -25,12 +25,7 @@ impl AwaitingReplication {
 
 /// The home of a store that is about to be created: the group, or else `fallback`. Fails with
 /// [`ErrorKind::Unavailable`] while the group is starting or electing a leader.
-pub fn first_home(view: &View, name: &StoreName, fallback: Id<Node>) -> Result<Id<Node>> {
-    new_home(view, name, fallback).map(StoreHome::encode)
-}
-
-/// [`first_home`], before its encoding.
-pub(crate) fn new_home(view: &View, name: &StoreName, fallback: Id<Node>) -> Result<StoreHome> {
+pub(crate) fn first_home(view: &View, name: &StoreName, fallback: Id<Node>) -> Result<StoreHome> {
     if !is_replicated_when_new(view, name) {
         return Ok(StoreHome::Node(fallback));
     }

@@ -30,8 +30,8 @@ pub use skep_data_core::recovery::Survivor;
 
 pub(crate) use self::admission::{admit_group_home, admit_replication};
 pub(crate) use self::assignment::assign_group;
-pub(crate) use self::conversion::new_home;
-pub use self::conversion::{due_conversions, first_home, replicate_later};
+pub(crate) use self::conversion::first_home;
+pub use self::conversion::{due_conversions, replicate_later};
 pub use self::members::{guard_group, reconcile_group};
 pub(crate) use self::recovery::distrust_group;
 pub use self::recovery::{

@@ -5,7 +5,7 @@ use skep_data_core::placement::{Placement, Source};
 
 use super::{Retirement, StoreName};
 use crate::state::{Change, View, refused};
-use crate::write::replication::{group, new_home, replicate_later};
+use crate::write::replication::{first_home, group, replicate_later};
 
 /// An admitted creation, import, move or conversion of a store.
 #[derive(Debug, Clone)]
@@ -37,7 +37,7 @@ impl StoreName {
         ids: &mut IdGen,
     ) -> Result<StorePlan> {
         self.admit_first_use(view)?;
-        self.plan(view, Cause::FirstUse, Source::Empty, new_home(view, self, node)?, ids)
+        self.plan(view, Cause::FirstUse, Source::Empty, first_home(view, self, node)?, ids)
     }
 
     /// Gives the store the data of `source` at `home`.
@@ -64,7 +64,7 @@ impl StoreName {
     ) -> Result<StoreHome> {
         let fallback = self.node.unwrap_or(leader);
         match replaced.map(|old| old.home) {
-            None => new_home(view, self, fallback),
+            None => first_home(view, self, fallback),
             Some(home) if view.is_home_removed(home) => Ok(StoreHome::Node(fallback)),
             Some(home) => Ok(self.node.map_or(home, StoreHome::Node)),
         }

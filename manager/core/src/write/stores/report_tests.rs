@@ -112,7 +112,10 @@ fn a_store_follows_its_disk_to_a_new_node_id_and_no_other_disk() {
     assert_eq!(swarm.report("n2", "disk1", &[&held], &[]), ReportOutcome::default());
     assert_eq!(swarm.home().unwrap(), "n2");
     let view = swarm.view();
-    assert_eq!(Vec::from_iter(StoreCopy::listed(&view).map(|it| it.node)), [swarm.node("n3")]);
+    assert_eq!(
+        Vec::from_iter(StoreCopy::listed(&view).map(|it| it.home)),
+        [skep_api::StoreHome::Node(swarm.node("n3"))]
+    );
 }
 
 #[test]
