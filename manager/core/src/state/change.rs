@@ -117,6 +117,7 @@ impl Change {
 
 /// Any object of the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "a change holds its object only until it is applied")]
 pub enum Object {
     /// The swarm.
     Cluster(Cluster),

@@ -100,7 +100,7 @@ impl Inner {
             });
             written.await.map_err(|error| conceal(key, &error))??;
         }
-        Ok(self.accepted(invitation, proof).await?)
+        self.accepted(invitation, proof).await
     }
 
     async fn starter_for(

@@ -155,7 +155,7 @@ impl Check<'_> {
             let best = |of: &Tenant| longest_match(of, shared, host);
             let own = best(self.tenant);
             let takes_from = |other: &Tenant| {
-                let matches = |domain: &String| matches_wildcard(&host, domain);
+                let matches = |domain: &String| matches_wildcard(host, domain);
                 best(other) > own
                     || (other.id != self.tenant.id && other.domains(shared).iter().any(matches))
             };

@@ -174,7 +174,7 @@ pub(crate) fn admit(view: &View, changes: &[Change]) -> Result<()> {
     let secret = BackupSettings::of(view).and_then(|settings| view.secret(settings.secret?));
     for change in changes {
         let spec = change.written_service().map(|service| &*service.spec);
-        spec.map_or(Ok(()), |spec| check_volumes(spec))?;
+        spec.map_or(Ok(()), check_volumes)?;
         let Some(secret) = secret else { continue };
         let fault = match change {
             Change::Remove(Key::Secret(id)) if *id == secret.id => "removed",
@@ -241,7 +241,7 @@ fn check_volumes(spec: &ServiceSpec) -> Result<()> {
     else {
         return Ok(());
     };
-    let (service, unknown) = (&spec.name, excerpt(&unknown));
+    let (service, unknown) = (&spec.name, excerpt(unknown));
     Err(Error::invalid_option(label, format!("service {service} mounts no volume `{unknown}`"))
         .hint("list the names of volumes that the service mounts; bind mounts cannot be backed up"))
 }
