@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{MovingVolumes, Task, TaskState};
+use skep_api::{RunTotals, Task, TaskState};
 use skep_wire::pb;
 
 use crate::client::Client;
@@ -11,9 +11,11 @@ use crate::error::CliResult;
 /// Explanations by task ID.
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
-    tasks: BTreeMap<String, Vec<String>>,
+    tasks: BTreeMap<String, pb::TaskExplanation>,
     /// What the current update waits for.
     pub(crate) update: Vec<String>,
+    /// Whether that is its delay between tasks.
+    pub(crate) is_update_delayed: bool,
     /// The service's egress destinations.
     pub(crate) egress: String,
     /// The services that block its first start.
@@ -21,7 +23,7 @@ pub(crate) struct Waits {
     /// The runs of a scheduled job.
     pub(crate) schedule: Option<pb::ScheduleStatus>,
     /// The runs that its nodes have started themselves.
-    pub(crate) run_totals: Option<skep_api::RunTotals>,
+    pub(crate) run_totals: Option<RunTotals>,
     /// The nodes that are down and keep tasks of the service.
     pub(crate) disconnected_nodes: Vec<String>,
     /// Whether a task waits for volumes that are being copied.
@@ -56,20 +58,18 @@ impl Waits {
     async fn ask(&mut self, client: &Client, id: &str) -> CliResult<()> {
         let by_name = pb::ByName { name: id.to_owned() };
         let response = match client.control().explain(by_name).await {
-            Ok(response) => {
-                let records = skep_wire::records_of(response.metadata())?;
-                self.run_totals = records.get()?;
-                self.is_moving = records.get::<MovingVolumes>()?.is_some();
-                response.into_inner()
-            }
+            Ok(response) => response.into_inner(),
             // Removed meanwhile: then nothing waits.
             Err(status) if status.code() == tonic::Code::NotFound => {
                 return Ok(());
             }
             Err(status) => return Err(status.into()),
         };
-        self.tasks.extend(response.tasks.into_iter().map(|task| (task.task, task.lines)));
+        self.run_totals = Some(RunTotals(response.run_totals)).filter(|it| !it.0.is_empty());
+        self.is_moving = response.moves_volumes;
+        self.tasks.extend(response.tasks.into_iter().map(|task| (task.task.clone(), task)));
         self.update.extend(response.update);
+        self.is_update_delayed = response.is_update_delayed;
         self.egress = response.egress;
         self.dependencies = response.unmet_dependencies;
         self.schedule = response.schedule;
@@ -79,7 +79,12 @@ impl Waits {
 
     /// All explanations of a task.
     pub(crate) fn about(&self, task: &Task) -> &[String] {
-        self.tasks.get(&task.id.to_string()).map_or(&[], Vec::as_slice)
+        self.tasks.get(&task.id.to_string()).map_or(&[], |it| &it.lines)
+    }
+
+    /// The line about the disk of a task's node, if that has a condition.
+    pub(crate) fn disk_condition(&self, task: &Task) -> Option<&str> {
+        self.tasks.get(&task.id.to_string())?.disk_condition.as_deref()
     }
 
     /// What a task waits for; nothing if it does not.

@@ -6,7 +6,7 @@
 
 use skep_api::{
     Access, AccessSpec, Caller, Digest, DockerApi, Error, ErrorCode, ErrorKind, NodeRole, Peer,
-    Provisioner, Result, Role, Time,
+    Result, Role, Time,
 };
 use skep_manager_core::View;
 use skep_manager_core::hosting::Visitor;
@@ -131,7 +131,7 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
         "ListVisitors", "GetProject", "ListVersions", "RestoreVersion", "SaveProject", "ShareProject",
         "GetSharedProject", "ListLentUpstreams", "ListWrittenFiles",
         // Other stack credentials can run the images of the daemon's logins, and so could read them.
-        "GetSources", "SaveSources",
+        "GetSources",
     ]),
     (Viewer, Scope::Swarm, "/skep.v2.LocalNode/", &[
         "ListLocalStores", "ListTasksHere", "ReadLogsHere", "TaskUsage", "DiskUsage",
@@ -145,7 +145,7 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
         "ResolveImage", "CheckLogin",
     ]),
     (Operator, Scope::Tenant, "/skep.v2.LocalNode/", &[
-        "LoadImage", "RemoveImage", "RemoveVolume", "Stat", "Export", "Import", "StatPath", "ExportPath",
+        "LoadImage", "RemoveImage", "RemoveVolume", "Stat", "Export", "Import", "StatPath",
         // A task's files include its volumes, which an operator's services could mount too.
         "PutFile", "GetFile",
     ]),
@@ -163,7 +163,7 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
     ]),
     (Viewer, Scope::Swarm, "/skep.v2.Operations/", &["ListTargets"]),
     (Operator, Scope::Swarm, "/skep.v2.Operations/", &[
-        "PinNode", "PinNodeTo", "UnpinNode", "UpdateNow",
+        "PinNode", "UnpinNode", "UpdateNow",
         // An acknowledgement also hides a problem from administrators.
         "AcknowledgeProblem", "UnacknowledgeProblem",
     ]),
@@ -172,7 +172,7 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
         "ListRoutes", "ListRetainedRoutes",
     ]),
     (Operator, Scope::Stack, "/skep.v2.Stacks/", &[
-        "DeployExpiringStack", "RestoreRevision", "ConfirmRollback", "RecordBuild", "RollbackStack",
+        "RestoreRevision", "ConfirmRollback", "RecordBuild", "RollbackStack",
         "PromoteRollout", "AbortRollout",
     ]),
     (Operator, Scope::Swarm, "/skep.v2.Stacks/", &[
@@ -194,6 +194,9 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
         "RunCommand",
     ]),
 ];
+
+/// The scope of a provisioner. No stack has this name, so its views are empty and it owns nothing.
+const NO_STACK: &str = "@none";
 
 /// All that a provisioner may call. The services limit it to its templates and their tenants.
 const PROVISIONER_METHODS: &[&str] = &[
@@ -230,7 +233,7 @@ pub(crate) fn authorize(view: &View, now: Time, caller: Caller, path: &str) -> R
     skep_wire::check_protocol(path)?;
     let rule = RULES.iter().find(|rule| path.starts_with(rule.path));
     let Some(rule) = rule else {
-        return Err(ErrorCode::UnknownMethod.error(&[path]));
+        return Err(denied(format!("unknown method {path}")).with_code(ErrorCode::UnknownMethod));
     };
     match caller {
         Caller::Local | Caller::User(_) => {
@@ -264,7 +267,7 @@ pub(crate) fn rights_of(view: &View, now: Time, caller: Caller) -> Result<(Role,
         Caller::Local => Ok((Admin, None)),
         Caller::User(proof) => {
             let AccessSpec { role, stack, .. } = &access_of(view, now, proof)?.spec;
-            Ok((*role, stack.as_deref()))
+            Ok((*role, if *role == Role::Provisioner { Some(NO_STACK) } else { stack.as_deref() }))
         }
         Caller::Node(_) | Caller::Stranger => {
             Err(denied("this method is not available to nodes".to_owned()))
@@ -292,6 +295,15 @@ pub(crate) fn in_grace_period<'a>(
     let tenant = tenant_of(view, caller).filter(|it| view.has_only_expired(it, view.date(now)))?;
     let is_invited = view.get::<Visitor>(&tenant.name).is_some();
     (is_invited && !view.has_expired(access, now)).then_some(&access.spec)
+}
+
+/// The caller's credential, if it is a provisioner's.
+pub(crate) fn provisioner_of<'a>(
+    view: &'a View,
+    caller: Option<&Caller>,
+) -> Option<&'a AccessSpec> {
+    let Caller::User(proof) = caller? else { return None };
+    Some(&view.access_of(*proof)?.spec).filter(|spec| spec.role == Role::Provisioner)
 }
 
 /// The tenant that a caller's credential belongs to.
@@ -350,7 +362,7 @@ fn authorize_user(
     if !rule.user {
         return Err(denied(format!("{path} is available only to nodes")));
     }
-    if stack.and_then(Provisioner::of).is_some() {
+    if role == Role::Provisioner {
         return match PROVISIONER_METHODS.contains(&path) {
             true => Ok(()),
             false => Err(denied(format!("{path} is not available to a provisioner"))
@@ -382,7 +394,7 @@ fn expect_member(view: &View, peer: Peer) -> Result<()> {
         return Err(denied(format!("remote certificate not part of organization: {}", cluster.id)));
     }
     if view.authority().is_some_and(|authority| authority.removed.contains_key(&peer.node)) {
-        return Err(ErrorCode::NodeRemoved.error(&[&peer.node.to_string()]));
+        return Err(node_removed(&peer.node.to_string()));
     }
     Ok(())
 }
@@ -413,6 +425,10 @@ pub(crate) fn expect_manager(view: &View, peer: Peer) -> Result<()> {
 pub(crate) fn is_managers(path: &str) -> bool {
     let rule = RULES.iter().find(|rule| path.starts_with(rule.path));
     rule.is_some_and(|rule| rule.manager && !rule.worker)
+}
+
+pub(crate) fn node_removed(node: &str) -> Error {
+    denied(format!("node {node} was removed from swarm")).with_code(ErrorCode::NodeRemoved)
 }
 
 pub(crate) fn denied(why: String) -> Error {

@@ -49,8 +49,7 @@ impl ResolveImage for Pins {
     }
 
     fn known(&self, _: &str) -> Option<Workload> {
-        let platform = "wasip2".to_owned();
-        Some(Workload { kind: WorkloadKind::Http, platform, needs: vec![] })
+        Some(Workload::new(WorkloadKind::Http, "wasip2"))
     }
 
     fn loaded(&self, _: &str) -> Option<(String, skep_api::ImageInfo)> {
@@ -95,7 +94,9 @@ fn description() -> NodeDescription {
         hostname: "n1".to_owned(),
         cpus: skep_api::NanoCpus(4_000_000_000),
         memory: skep_api::Bytes::mib(1024),
-        platforms: BTreeSet::from(["wasip2".to_owned()]),
+        capabilities: BTreeSet::from(
+            ["wasip2", "trigger:command", "trigger:http"].map(str::to_owned),
+        ),
         ..NodeDescription::default()
     }
 }
@@ -445,7 +446,7 @@ async fn a_stack_is_one_request_and_one_entry() {
     };
     let done = world.control().deploy_stack(request.clone()).await.expect("deployed").into_inner();
     let received: Vec<_> =
-        done.actions.iter().map(|a| format!("{} {} {}", a.verb, a.kind, a.name)).collect();
+        done.actions.iter().map(|a| format!("{} {} {}", a.verb(), a.kind(), a.name)).collect();
     assert_eq!(
         received,
         ["Creating network todo_default", "Creating config todo_c", "Creating service todo_web"]
@@ -456,7 +457,7 @@ async fn a_stack_is_one_request_and_one_entry() {
     assert_eq!(made, together, "one entry");
 
     let again = world.control().deploy_stack(request).await.expect("deployed").into_inner();
-    assert_eq!(again.actions.last().map(|a| a.verb.as_str()), Some("Updating"));
+    assert_eq!(again.actions.last().map(pb::Action::verb), Some(pb::ActionVerb::Update));
     let bad = pb::DeployStackRequest {
         stack: "todo".to_owned(),
         external_networks: vec!["nope".to_owned()],

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Router;
-use skep_api::{Caller, Digest, Error, ErrorKind, Id, Node, Pruning, Result, SecretBytes, Service};
+use skep_api::{Caller, Digest, Error, ErrorKind, Id, Node, Result, SecretBytes, Service};
 use skep_daemon::NodeConfig;
 use skep_daemon::plugin::{
     ImageRemoval, LocalManager, MemberContext, NodeAddresses, Page, Scope, Swarm,
@@ -139,11 +139,10 @@ impl LocalManager for Local {
         &self,
         caller: Caller,
         (request, node): (&pb::CheckVolumeRemovalRequest, Id<Node>),
-        pruning: Option<&Pruning>,
     ) -> Result<()> {
         let (view, scope) = (self.manager.view(), self.manager.rights_of(caller)?.1);
         let needs = view.needs(Resource::Volume { name: &request.name, node: Some(node) });
-        let checked = needs.check(Removal::of(pruning.is_some(), request.force));
+        let checked = needs.check(Removal::of(request.is_prune, request.force));
         checked.map_err(|error| match scope {
             Some(scope) => conceal_names(&view, &scope, error),
             None => error,
@@ -167,7 +166,7 @@ impl LocalManager for Local {
     fn check_file_write(&self, caller: Caller, task: Id<skep_api::Task>) -> Result<()> {
         let view = self.manager.view();
         let spec = view.task(task).and_then(|it| view.spec_of(it));
-        let is_ordinary = spec.is_none_or(|it| skep_api::DockerApi::role(it).is_none());
+        let is_ordinary = spec.is_none_or(|it| it.options().docker_api.is_none());
         if is_ordinary || self.manager.rights_of(caller)?.0 == skep_api::Role::Admin {
             return Ok(());
         }

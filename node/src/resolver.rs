@@ -20,14 +20,10 @@ pub(crate) struct Resolver {
 }
 
 impl Resolver {
-    /// Sets the platform that the image's imports and layout require of a node.
+    /// Sets the version of WASI that the image's imports require of a node.
     fn with_platform(&self, image: &str, mut workload: Workload) -> Workload {
         if let Some(required) = self.images.requirements(image) {
-            workload.platform =
-                skep_runtime::required_platform(&workload.platform, &required.imports);
-            if required.needs_new_node {
-                workload.require_apps();
-            }
+            workload.wasi = skep_runtime::required_platform(&workload.wasi, &required.imports);
         }
         workload
     }
@@ -94,7 +90,7 @@ impl ResolveImage for Resolver {
             let auth = plugin::auth(auth.map(|auth| auth.expose().to_vec()))?;
             self.images.pull(image, &auth, &skep_images::Silent).await?;
         }
-        let missing = || Error::not_found(format!("No such image: {image}"));
+        let missing = || Error::no_such_image(image);
         let local = self.images.component(image).ok_or_else(missing)?;
         let component = component.unwrap_or(local.digest);
         let is_part = self.images.components(&local.info.digest).contains(&component);

@@ -27,14 +27,9 @@ pub struct BlobBucket {
 impl BlobBucket {
     pub const LABEL: &'static str = "skep.blobs";
 
-    /// The bucket of a service with these labels, if they have a valid one.
-    pub fn declared(labels: &BTreeMap<String, String>) -> Option<Self> {
-        Self::parse(labels.get(Self::LABEL)?).ok()
-    }
-
     /// Parses the label's value. Errors repeat no value, because one may contain a password.
     pub fn parse(text: &str) -> Result<Self> {
-        let invalid = |rule: &str| Error::invalid(format!("label {}: {rule}", Self::LABEL));
+        let invalid = |rule: &str| Error::invalid_option(Self::LABEL, rule);
         let mut fields: BTreeMap<String, String> = serde_json::from_str(text).map_err(|_| {
             invalid(
                 r#"must be a mapping like `{"bucket": "s3://media", "credentials_secret": "s3"}`"#,

@@ -3,9 +3,7 @@
 //! `db:healthy,migrate:completed_successfully,cache` uses full service names; the default condition
 //! is `started`.
 
-use std::collections::BTreeMap;
-
-use crate::{Error, Result, ServiceSpec};
+use crate::{Error, Result};
 
 /// A service that another one waits for before it starts for the first time.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,14 +26,6 @@ pub enum DependencyCondition {
     CompletedSuccessfully,
 }
 
-impl ServiceSpec {
-    /// `skep.before_update`: whether it runs again before each update of the services that wait for
-    /// it to complete.
-    pub fn runs_before_update(&self) -> bool {
-        self.labels.get("skep.before_update").is_some_and(|value| value == "true")
-    }
-}
-
 impl Dependency {
     /// The label.
     pub const LABEL: &'static str = "skep.depends_on";
@@ -47,24 +37,17 @@ impl Dependency {
         let parts: Vec<&str> = text.split(',').map(str::trim).filter(|p| !p.is_empty()).collect();
         if parts.len() > Self::COUNT_MAX {
             let (count, max) = (parts.len(), Self::COUNT_MAX);
-            return Err(Error::invalid(format!(
-                "label {}: a service may depend on at most {max} others, got {count}",
-                Self::LABEL
-            )));
+            return Err(Error::invalid_option(
+                Self::LABEL,
+                format!("a service may depend on at most {max} others, got {count}"),
+            ));
         }
         parts.into_iter().map(Self::parse).collect()
     }
 
-    /// The dependencies in a service's labels. Admission rejects invalid values, so decisions may
-    /// treat them as empty.
-    pub fn of(labels: &BTreeMap<String, String>) -> Vec<Self> {
-        let text = labels.get(Self::LABEL).map_or("", String::as_str);
-        Self::parse_list(text).unwrap_or_default()
-    }
-
     fn parse(text: &str) -> Result<Self> {
         let refused = |rule: &str| {
-            Err(Error::invalid(format!("label {}: `{text}` must be {rule}", Self::LABEL)))
+            Err(Error::invalid_option(Self::LABEL, format!("`{text}` must be {rule}")))
         };
         let (service, condition) = text.split_once(':').unwrap_or((text, "started"));
         let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');

@@ -16,6 +16,11 @@ impl RestartPolicy {
         self.delay == Self::default().delay
     }
 
+    /// Whether a node that applies this policy backs off.
+    pub fn backs_off(&self) -> bool {
+        self.has_default_delay() && !self.has_fixed_delay
+    }
+
     /// The delay after a run that was delayed by `previous` and lasted for `ran`. It doubles until
     /// starts are [`Self::BACKOFF_MAX`] apart, so a run of that length resets it.
     pub fn backoff(&self, previous: Duration, ran: Duration) -> Duration {
@@ -38,14 +43,19 @@ impl ServiceSpec {
             self.labels.remove(RestartPolicy::FIXED_DELAY_LABEL);
         }
     }
+}
 
-    /// `skep.stay_on_disconnect`: whether running tasks keep their slots while their node is down.
-    pub fn stays_on_disconnect(&self) -> bool {
-        self.labels.get("skep.stay_on_disconnect").is_some_and(|value| value == "true")
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    /// Whether a task waits for the node that has its named volumes, instead of moving without them.
-    pub fn requires_volumes(&self) -> bool {
-        self.labels.get("skep.volume_affinity").is_some_and(|value| value == "required")
+    #[test]
+    fn only_the_default_delay_backs_off_and_only_if_it_is_not_fixed() {
+        let default = RestartPolicy::default();
+        let fixed = RestartPolicy { has_fixed_delay: true, ..default.clone() };
+        // The form of a fixed delay in an assignment cache from below feature level 11.
+        let delay = default.delay + Duration::from_nanos(1);
+        let cached = RestartPolicy { delay, ..default.clone() };
+        assert_eq!([default, fixed, cached].map(|it| it.backs_off()), [true, false, false]);
     }
 }

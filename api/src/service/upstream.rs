@@ -57,17 +57,12 @@ pub struct UpstreamGrant {
 impl Upstream {
     pub const LABEL: &'static str = "skep.upstreams";
 
-    /// The upstreams of a service with these labels, if they are valid.
-    pub fn declared(labels: &BTreeMap<String, String>) -> Vec<Self> {
-        labels.get(Self::LABEL).and_then(|text| Self::parse_all(text).ok()).unwrap_or_default()
-    }
-
     /// Parses the label's value.
     pub fn parse_all(text: &str) -> Result<Vec<Self>> {
         let entries: BTreeMap<String, BTreeMap<String, Value>> = serde_json::from_str(text)
             .map_err(|_| {
                 let example = r#"{"api": {"url": "https://api.example.com", "secret": "api_key"}}"#;
-                Error::invalid(format!("label {}: must be a mapping like `{example}`", Self::LABEL))
+                Error::invalid_option(Self::LABEL, format!("must be a mapping like `{example}`"))
             })?;
         let mut all = Vec::new();
         for (name, fields) in entries {

@@ -7,6 +7,7 @@
 //! converts the entries and snapshots of `raft.proto`, since it owns their types.
 
 mod access;
+mod action;
 mod assignment;
 mod authority;
 mod backup_status;
@@ -19,10 +20,10 @@ mod image;
 mod log_source;
 pub mod mesh_ping;
 mod needs;
+mod node_job;
 mod object;
 mod packed;
 mod protocol;
-mod records;
 mod redact;
 mod request_limits;
 mod rewrite;
@@ -37,22 +38,20 @@ mod unary;
 mod usage;
 mod user_channel;
 mod volume_report;
-mod warnings;
 
 pub use error::WireError;
 pub use event_filters::EventFilters;
 pub use field::nanos;
 pub use log_source::LogSource;
 pub use needs::dependents;
+pub use node_job::Job;
 pub use packed::{SharedItem, Unpacker};
 pub use protocol::{check_protocol, earlier_daemon};
-pub use records::{add_record, attach_records, records_of};
 pub use request_limits::{RequestSchema, path_of};
 pub use secrecy::{SecretOpener, SecretSealer};
 pub use serve::Handling;
-pub use status::{code_of, coded_status, from_status, to_status};
+pub use status::{code_of, from_status, to_status};
 pub use user_channel::{Authorization, UserChannel, user_channel};
-pub use warnings::{warnings_of, with_warnings};
 
 /// The messages and services of `proto/*.proto`, with their clients and servers.
 #[allow(

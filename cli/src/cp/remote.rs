@@ -49,7 +49,7 @@ async fn run(
     command.dir = "/".to_owned();
     (start.target, start.command) = (task.to_owned(), Some(command));
     let open = async |_| TaskStream::open(client.tasks(), start.clone()).await;
-    let opened = Box::pin(crate::shell::supplied(client, tonic::Request::new(()), open)).await?;
+    let opened = Box::pin(crate::shell::supplied(client, open)).await?;
     // An empty piece ends the input.
     let pieces = stream::repeat_with(move || -> io::Result<Vec<u8>> {
         let mut piece = vec![0; INPUT_BYTES_MAX];

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use skep_api::{
-    Dependency, DependencyCondition, Healthcheck, Mode, MountKind, OrderBy, Service, Slot, Task,
-    TaskState, UpdateFailureAction, UpdateState, Verdict, map_of,
+    DependencyCondition, Healthcheck, Mode, MountKind, OrderBy, Service, Slot, Task, TaskState,
+    UpdateFailureAction, UpdateState, Verdict, map_of,
 };
 use skep_wire::pb;
 
@@ -37,7 +37,7 @@ fn returned_slots(service: &Service, tasks: &[Task]) -> BTreeSet<Slot> {
     let completed_at = service.update_status.as_ref().and_then(|status| status.completed_at);
     let returned = newest.values().filter(|task| {
         task.slot.node().is_some()
-            && task.status.verdict() == Some(Verdict::RolledBack)
+            && task.status.verdict == Some(Verdict::RolledBack)
             && (task.spec_version != service.spec_version
                 || completed_at.is_some_and(|at| task.meta.created_at > at))
     });
@@ -141,9 +141,9 @@ pub(super) async fn volume_warnings(client: &Client, service: &Service) -> CliRe
 
 /// The names of the services that must complete before `service` is updated.
 pub(super) fn migrations(service: &Service) -> Vec<String> {
-    let needs = Dependency::of(&service.spec.labels).into_iter();
+    let needs = service.spec.options().depends_on.iter();
     let awaited = needs.filter(|need| need.condition == DependencyCondition::CompletedSuccessfully);
-    awaited.map(|need| need.service).collect()
+    awaited.map(|need| need.service.clone()).collect()
 }
 
 /// A migration of `waiting` whose current run has failed, with its tasks.
@@ -199,6 +199,7 @@ mod tests {
             started_at: Time::ZERO,
             completed_at: Some(Time::from_nanos(5)),
             message: String::new(),
+            failed_migration: None,
             slots: 1,
         });
         let task = |n| Task::new(Id::from_u128(n), &service, Slot::Node(Id::from_u128(n)));

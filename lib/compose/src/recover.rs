@@ -16,7 +16,6 @@ use skep_api::{
 
 use crate::convert::StackSpec;
 use crate::duration::GoDuration;
-use crate::host_ip;
 use crate::model::{
     self, Condition, Config, Dependencies, Deploy, DiscreteResource, Extensions, FileReference,
     GenericResource, Limits, Logging, Network, Port, Project, Reservations, Secret, Service,
@@ -72,8 +71,7 @@ pub fn recover(stack: &str, spec: &StackSpec, networks: &BTreeMap<String, String
     }
     for service in &spec.services {
         let key = recovery.key(&service.name);
-        let mut recovered = recovery.service(&key, service, &keys, &mut project);
-        host_ip::store(&mut recovered, service.endpoint.ports.iter().map(PortConfig::host_ip));
+        let recovered = recovery.service(&key, service, &keys, &mut project);
         project.services.insert(key, recovered);
     }
     for network in &spec.networks {
@@ -167,7 +165,7 @@ impl Recovery<'_> {
             file_reference(key.unwrap_or_else(|| name.to_owned()), target)
         };
         let image = spec.labels.get(STACK_IMAGE_LABEL).unwrap_or(&component.image);
-        let (depends_on, own) = self.own_labels(&spec.labels);
+        let (depends_on, own) = self.own_labels(spec);
         Service {
             image: image.clone(),
             entrypoint: component.command.clone(),
@@ -204,8 +202,8 @@ impl Recovery<'_> {
     }
 
     /// `depends_on` and `x-skep`, from their labels.
-    fn own_labels(&self, labels: &BTreeMap<String, String>) -> (Dependencies, Extensions) {
-        let needs = Dependency::of(labels).into_iter().map(|need| model::Dependency {
+    fn own_labels(&self, spec: &ServiceSpec) -> (Dependencies, Extensions) {
+        let needs = spec.options().depends_on.iter().map(|need| model::Dependency {
             service: self.key(&need.service),
             condition: match need.condition {
                 DependencyCondition::Started => Condition::Started,
@@ -216,7 +214,7 @@ impl Recovery<'_> {
             required: true,
         });
         let needs = Dependencies(needs.collect());
-        let own = labels.iter().filter_map(|(label, value)| {
+        let own = spec.labels.iter().filter_map(|(label, value)| {
             let key = label.strip_prefix(OWN_LABEL_PREFIX)?;
             (label != Dependency::LABEL).then(|| (key.to_owned(), json!(value)))
         });
@@ -318,6 +316,7 @@ fn file_reference(source: String, target: &FileTarget) -> FileReference {
 
 fn port(port: &PortConfig) -> Port {
     Port {
+        host_ip: port.host_ip,
         mode: if port.mode == PublishMode::Host { "host".to_owned() } else { String::new() },
         target: u64::from(port.target),
         published: u64::from(port.published),

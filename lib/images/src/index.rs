@@ -113,7 +113,8 @@ impl Index {
             }
             Err(error) => return Err(ImageError::io("read", path)(error)),
         };
-        let damaged = |reason: String| ImageError::Damaged { path: path.clone(), reason };
+        let damaged =
+            |reason: String| ImageError::Damaged { path: path.clone(), reason, is_blob: false };
         let index: Self = serde_json::from_slice(&text).map_err(|e| damaged(e.to_string()))?;
         if index.version != VERSION {
             return Err(damaged(format!("its version is {}, not {VERSION}", index.version)));
@@ -189,7 +190,7 @@ impl Index {
     pub(crate) fn workload(&self, digest: Digest) -> Option<Workload> {
         let image = self.images.get(&Key(digest))?;
         let needs = Need::of(&image.imports);
-        Some(Workload { kind: image.kind, platform: platform_of(&image.exports).to_owned(), needs })
+        Some(Workload { needs, ..Workload::new(image.kind, platform_of(&image.exports)) })
     }
 
     /// Whether an image needs that blob.

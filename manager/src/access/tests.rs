@@ -114,8 +114,9 @@ fn the_role_table_lists_only_existing_methods() {
 fn a_provisioner_calls_only_the_methods_for_tenants() {
     let spec = AccessSpec {
         name: "portal".to_owned(),
-        role: Viewer,
-        stack: Some(Provisioner::new(Vec::new()).stack()),
+        role: Role::Provisioner,
+        stack: None,
+        templates: Vec::new(),
         proof: proof_of(b"a token"),
         expires_at: None,
     };
@@ -137,6 +138,7 @@ fn a_token_is_valid_until_it_expires_or_is_revoked() {
         name: "ann".to_owned(),
         role: Operator,
         stack: None,
+        templates: Vec::new(),
         proof: proof_of(b"a token"),
         expires_at: Some(Time::from_secs(100)),
     };

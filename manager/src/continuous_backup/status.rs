@@ -143,6 +143,8 @@ impl Backups {
             earlier_sets: settings.earlier_sets.clone(),
             retention_secs: settings.retention_secs,
             interval_secs: settings.interval_secs,
+            upload_period_secs: settings.upload_period().as_secs(),
+            tenant_budget: settings.budget_factor(),
             requested_ns: settings.requested.as_nanos(),
             tenants: view.tenants().map(|tenant| tenant.id.clone()).collect(),
             warnings: rebuild_warnings(&view),
@@ -243,7 +245,8 @@ fn items(
     let is_ready = |node| view.node(node).is_some_and(|it| it.status.state == NodeState::Ready);
     let confirm = |age: Age, covered: Time| age.with_dates(dates, covered, settings.requested);
     let item = |kind: &str, name: String, node: Option<Id<Node>>, age: Age, error: Option<&str>| {
-        let is_lost = !age.is_current && node.is_some_and(|node| !is_ready(node));
+        // A replicated store has no node while its group has no leader.
+        let is_lost = !age.is_current && node.map_or(kind == "store", |node| !is_ready(node));
         let error = if is_lost { Some("its node is not available") } else { error };
         pb::BackupItem {
             kind: kind.to_owned(),
@@ -271,9 +274,9 @@ fn items(
         let last = newest(Subject::Store(key));
         let age = store_age(last, progress, is_ready, waiting(written), now);
         let age = confirm(age, known.coverage.of_store(view, &name, record, last));
-        let node = replication::serving_node(view, record).or(Some(record.home));
+        let node = replication::serving_node(view, record).or(record.home.node());
         let mut store = item("store", name.display(view), node, age, progress.map(|it| &*it.error));
-        if !store.current && view.is_home_removed(record.home()) {
+        if !store.current && view.is_home_removed(record.home) {
             HOME_REMOVED.clone_into(&mut store.error);
         }
         items.push(store);

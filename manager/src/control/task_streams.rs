@@ -15,14 +15,13 @@ use std::time::Duration;
 use futures_util::future;
 use parking_lot::Mutex;
 use prost::Message;
-use skep_api::{Caller, CodedError, Error, ErrorKind, Result, excerpt};
+use skep_api::{Caller, Error, ErrorKind, Result, excerpt};
 use skep_manager_core::{
     AttachTarget, StreamRequest, StreamTarget, View, admit_attach, admit_task_stream, check_exec,
     wake_for_stream,
 };
 use skep_wire::pb::store_job_reply::Reply;
-use skep_wire::task_stream::INPUT_BYTES_MAX;
-use skep_wire::{coded_status, pb, to_status};
+use skep_wire::{Job, pb, to_status};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -31,7 +30,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::commands::{Call, MESSAGES_MAX, SILENCE_MAX, first};
 use super::{Control, StoreService};
 use crate::response::{Messages, RpcResult};
-use crate::store_jobs::{Job, RunningJob};
+use crate::store_jobs::RunningJob;
 
 /// How long a stream waits for a service that scales to zero. It then takes a task that is still starting.
 const WAKE_MAX: Duration = Duration::from_secs(30);
@@ -79,7 +78,7 @@ impl TaskStreamService {
         let start = start.ok_or_else(|| Status::invalid_argument("the request has no target"))?;
         let control = self.0.control.current_for_caller(&caller, "OpenTaskStream").await?;
         let opened = Box::pin(self.open(&control, start)).await;
-        let opened = opened.map_err(|error| coded_status(&error))?;
+        let opened = opened.map_err(|error| to_status(&error))?;
         let (mut user, messages) = Call::new(from);
         tokio::spawn(skep_api::boxed(async move {
             if let Err(error) = serve(&control, &mut user, opened).await {
@@ -91,13 +90,9 @@ impl TaskStreamService {
 }
 
 impl TaskStreamService {
-    async fn open(
-        &self,
-        control: &Control,
-        mut start: pb::TaskStreamStart,
-    ) -> std::result::Result<Opened, CodedError> {
+    async fn open(&self, control: &Control, mut start: pb::TaskStreamStart) -> Result<Opened> {
         if let Some(attach) = start.attach.take() {
-            return Ok(self.attach(control, start, attach).await?);
+            return self.attach(control, start, attach).await;
         }
         let (mut opened, is_connection) = (Opened::default(), start.forward != 0);
         if is_connection {
@@ -108,7 +103,7 @@ impl TaskStreamService {
         }
         let target = admit(control, &start).await?;
         if start.command.is_some() {
-            control.0.shell().await?;
+            Box::pin(control.0.install_shell()).await?;
         }
         opened.first.task.clone_from(&target.name);
         if start.is_check {

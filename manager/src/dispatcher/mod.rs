@@ -28,8 +28,8 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use prost::Message;
 use skep_api::{
-    Caller, Error, ErrorKind, Id, IdGen, Leaving, Node, NodeDescription, NodeState, Peer, Result,
-    Skew, TaskReport, Time,
+    Caller, Error, ErrorKind, Id, IdGen, Node, NodeDescription, NodeState, Peer, Result, Skew,
+    TaskReport, Time,
 };
 use skep_manager_core::enrolment::Join;
 use skep_manager_core::{Change, Object};
@@ -145,7 +145,7 @@ impl Dispatcher {
         let from = self.0.now().after(timing::jitter(&view));
         let mut changes = Vec::new();
         for node in view.nodes().filter(|node| node.status.state != NodeState::Down) {
-            self.0.sessions.lock().await_failover(node.id, from, view.heartbeat_period(node.id));
+            self.0.sessions.lock().await_failover(node, from, view.heartbeat_period(node.id));
             // A newly created swarm already has this status stored.
             if node.status.state == NodeState::Unknown && node.meta.updated_at == view.time() {
                 continue;
@@ -153,6 +153,7 @@ impl Dispatcher {
             // Includes nodes that an earlier leader waited for, to record when this leader began to wait.
             let mut node = node.clone();
             node.status.state = NodeState::Unknown;
+            node.status.is_relayed = false;
             node.status.message =
                 "Node moved to \"unknown\" state due to leadership change in cluster".to_owned();
             changes.push(Change::Update(Object::Node(node)));
@@ -244,9 +245,8 @@ impl Inner {
         let down = move |node: &mut Node| {
             node.status.state = NodeState::Down;
             node.status.message = why.message().to_owned();
-            if let Some(date) = seen {
-                node.description.set_last_seen(date);
-            }
+            node.status.is_relayed = false;
+            node.description.last_seen = seen.or(node.description.last_seen);
         };
         match self.nodes.update(node, down).await {
             // A session opened during this write saw the node as ready and wrote nothing, so the node
@@ -284,6 +284,7 @@ impl Inner {
             node.description = description.clone();
             node.status.state = NodeState::Ready;
             node.status.message.clear();
+            node.status.is_relayed = false;
             node.status.addr.clone_from(&addr);
             node.status.mesh_port = mesh_port;
         };
@@ -392,10 +393,14 @@ impl Inner {
     /// Notes in a node's status that the mesh cannot reach it, or that it has fallen back to TCP.
     fn note_reachability(self: &Arc<Self>, node: Id<Node>, around: &[String]) {
         let view = self.group.reader().view();
-        let message =
-            self.relay.status_message(node).unwrap_or_else(|| reachability::message(&view, around));
+        let unreachable = self.relay.status_message(node);
+        let (message, is_relayed) =
+            unreachable.unwrap_or_else(|| (reachability::message(&view, around), false));
         if view.node(node).is_some_and(|node| node.status.message != message) {
-            self.note(node, move |node| node.status.message.clone_from(&message));
+            self.note(node, move |node| {
+                node.status.message.clone_from(&message);
+                node.status.is_relayed = is_relayed;
+            });
         }
     }
 
@@ -417,13 +422,12 @@ impl Inner {
 
     /// Handles the goodbye that a stopping node sends before it stops its tasks.
     async fn part(&self, request: &Request<pb::GoodbyeRequest>) -> Result<()> {
-        let pb::GoodbyeRequest { session_id, returns } = request.get_ref();
+        let pb::GoodbyeRequest { session_id, returns, leaves } = request.get_ref();
         let how = if *returns { Goodbye::Returns } else { Goodbye::Stops };
         let talk = self.talk(request, session_id)?;
-        let leaves = skep_wire::records_of(request.metadata())?.get::<Leaving>()?.is_some();
         // This leader cannot note its own restart later, when that is overdue.
         let is_leader = self.group.node_of(self.group.own_raft_member().raft_id) == Some(talk.node);
-        if !leaves && (how == Goodbye::Stops || is_leader) {
+        if !*leaves && (how == Goodbye::Stops || is_leader) {
             Box::pin(self.note_orderly_stop(talk.node)).await;
         }
         let now = self.now();
@@ -504,7 +508,7 @@ pub(crate) fn peer<T>(request: &Request<T>) -> Result<Peer> {
 
 /// The error for a node that is not in the store: it was removed, or never joined.
 fn removed() -> Error {
-    skep_api::ErrorCode::NodeNotFound.error(&[])
+    Error::not_found("node not found").with_code(skep_api::ErrorCode::NodeNotFound)
 }
 
 /// [`removed`], unless the node's join has just counted as interrupted. Its next call resumes that.
@@ -539,15 +543,10 @@ impl pb::dispatcher_server::Dispatcher for Dispatcher {
         request: Request<pb::HeartbeatRequest>,
     ) -> RpcResult<pb::HeartbeatResponse> {
         let period = self.0.heartbeat(&request);
-        let mut response = answer(
-            period.map(|period| pb::HeartbeatResponse { period_ns: skep_wire::nanos(period) }),
-        )?;
-        if self.0.group.is_disk_full() {
-            let mut records = skep_api::Records::default();
-            records.put(&skep_api::WritesRefused::default());
-            answer(skep_wire::attach_records(response.metadata_mut(), &records))?;
-        }
-        Ok(response)
+        answer(period.map(|period| pb::HeartbeatResponse {
+            period_ns: skep_wire::nanos(period),
+            refuses_writes: self.0.group.is_disk_full(),
+        }))
     }
 
     async fn assign(&self, request: Request<pb::AssignRequest>) -> RpcResult<Self::AssignStream> {

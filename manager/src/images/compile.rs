@@ -44,8 +44,7 @@ impl Blobs {
         let used =
             view.component_on(node, image).map(|it| (it.image.clone(), it.registry_auth.as_ref()));
         // Requests must not reveal which images exist.
-        let (name, login) =
-            shell.or(used).ok_or_else(|| Error::not_found(format!("No such image: {image}")))?;
+        let (name, login) = shell.or(used).ok_or_else(|| Error::no_such_image(image))?;
         let auth = self.store.bound_login(&name, login);
         for blob in self.store.all_blobs_of(&image) {
             // If this fails, the image may still be at its registry.

@@ -69,7 +69,7 @@ impl Blobs {
         request: &pb::GetBlobRequest,
     ) -> Result<PathBuf> {
         let (image, blob) = (digest(&request.image)?, digest(&request.blob)?);
-        let missing = || Error::not_found(format!("No such image: {image}"));
+        let missing = || Error::no_such_image(image);
         if !may_have(&self.group.reader().view(), caller, image) {
             // The response must not reveal which images exist.
             return Err(missing());
@@ -97,8 +97,7 @@ impl Blobs {
         });
         let found =
             found.or_else(|| view.offered_to(node).find(|it| it.1.image.ends_with(&pinned)));
-        let (service, component) =
-            found.ok_or_else(|| Error::not_found(format!("No such image: {image}")))?;
+        let (service, component) = found.ok_or_else(|| Error::no_such_image(image))?;
         let name = component.image.trim_end_matches(pinned.as_str());
         fetch_listed(&self.group, &self.store, name).await;
         if self.store.is_intact(&component.image).await {
@@ -176,7 +175,7 @@ pub(crate) fn loaded(store: &ImageStore, name: &str, tenant: &str) -> Result<Ima
     let is_own = |(full, image): &(String, ImageInfo)| {
         full == name && store.is_claimed(tenant, &image.digest)
     };
-    let missing = || Error::not_found(format!("No such image: {}", skep_api::excerpt(name)));
+    let missing = || Error::no_such_image(skep_api::excerpt(name));
     store.loaded(name).filter(is_own).map(|(_, image)| image).ok_or_else(missing)
 }
 

@@ -102,7 +102,7 @@ impl Manager {
 }
 
 serve! { stacks_server::Stacks for Handlers {
-    control: get_local_ca renew_certificate deploy_expiring_stack list_stack_expiries
+    control: get_local_ca renew_certificate list_stack_expiries
         list_revisions restore_revision confirm_rollback record_build get_rollout promote_rollout
         abort_rollout list_routes list_retained_routes list_pruned_services rollback_stack;
 }}
@@ -112,8 +112,8 @@ serve! { hosting_server::Hosting for Handlers {
         close_invitation renew_invitation preview_invitation accept_invitation put_tenant_template
         list_tenant_templates remove_tenant_template share_image list_shared_images list_visitors
         get_project list_lent_upstreams list_versions restore_version save_project share_project
-        get_shared_project list_written_files get_sources save_sources;
-    loans: create_lending_invitation update_loan get_loan;
+        get_shared_project list_written_files get_sources;
+    loans: get_loan;
     tenants: list_tenants get_tenant_usage put_tenants remove_tenant update_tenant_defaults;
 }}
 
@@ -126,7 +126,7 @@ serve! { stores_server::Stores for Handlers {
 serve! { backups_server::Backups for Handlers {
     backups: get_lineage accept_branch record_proofs save_data enable_backups disable_backups
         request_backup retire_original get_backup_status list_backup_objects read_backup_object
-        advance_rebuild restore_volume follow_backup tune_backups get_restore begin_restore
+        advance_rebuild restore_volume follow_backup get_restore begin_restore
         record_restore_save cancel_restore finish_restore move_volume cancel_volume_move
         abandon_volume list_volume_moves list_earlier_copies list_foreign_volumes match_volumes
         check_volume_restore;
@@ -134,7 +134,7 @@ serve! { backups_server::Backups for Handlers {
 
 serve! { operations_server::Operations for Handlers {
     control: accept_time create_named_token list_named_tokens remove_named_token list_joins
-        approve_join reject_join readmit_node list_targets pin_node pin_node_to unpin_node
+        approve_join reject_join readmit_node list_targets pin_node unpin_node
         update_now;
     problems: list_problems list_acknowledged_problems acknowledge_problem unacknowledge_problem
         list_failing_services create_webhook list_webhooks remove_webhook resume_webhook
@@ -149,7 +149,7 @@ serve! { tasks_server::Tasks for Handlers {
 }}
 
 serve! { broker_server::Broker for Handlers {
-    uploads: upload_backup report_backups;
+    uploads: upload_backup;
     backups: declare_origin report_flaws report_coverage compare_volume check_volume_removal
         list_volume_dependents list_own_copies;
     control: attach_command report_written_files report_runs report_readiness report_resuming

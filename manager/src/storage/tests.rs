@@ -126,7 +126,7 @@ fn config() -> Config {
 
 /// An update of the service, based on version 5.
 fn rewritten() -> Service {
-    let labels = BTreeMap::from([("v".to_owned(), "2".to_owned())]);
+    let labels = [("v".to_owned(), "2".to_owned())].into();
     let spec = ServiceSpec { labels, ..named("web") };
     Service { previous: Some(Arc::new(named("web"))), ..service(spec, 5) }
 }
@@ -151,6 +151,7 @@ fn task_changes() -> Vec<Change> {
             ports: vec![skep_api::PortConfig { target: 80, ..Default::default() }],
             addresses: vec![address],
             generic: BTreeMap::from([("gpu".to_owned(), skep_api::Generic::Count(2))]),
+            node_labels: None,
             status: TaskStatus { state: TaskState::Assigned, ..Default::default() },
         },
         Change::TaskDesired { task: Id::from_u128(21), desired: TaskState::Shutdown },

@@ -94,7 +94,7 @@ impl Routes {
                 };
                 own.fallback(refusal).layer(from_fn(local))
             }
-            ServedRole::Locked => own.fallback(|| refuse(locked())).layer(from_fn(local)),
+            ServedRole::Locked => own.fallback(|| refuse(Error::locked())).layer(from_fn(local)),
             ServedRole::Worker { logs, delayed } => {
                 let refusal = move || {
                     let hint = delayed.borrow().as_ref().map(|cause| match &cause.hint {
@@ -239,9 +239,4 @@ pub fn no_swarm() -> Error {
         "This node is not a swarm manager. Use \"skep swarm init\" or \"skep swarm join\" to connect \
          this node to swarm and try again.",
     )
-}
-
-/// Their error on a locked manager.
-pub(crate) fn locked() -> Error {
-    skep_api::ErrorCode::Locked.error(&[])
 }

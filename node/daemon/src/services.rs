@@ -29,7 +29,7 @@ serve! { node_control_server::NodeControl for Handlers {
 }}
 
 serve! { local_node_server::LocalNode for Handlers {
-    archives: stat export import stat_path export_path;
+    archives: stat export import stat_path;
     control: init_swarm restore_swarm join_swarm leave_swarm unlock_swarm open_page list_tasks_here
         read_logs_here load_image pull_image push_image list_images get_image remove_image
         resolve_image tag_image save_images load_images prune_images list_volumes get_volume

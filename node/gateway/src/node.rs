@@ -62,7 +62,7 @@ pub(crate) async fn update(
 ) -> Result<Response, Failure> {
     let (version, spec) = (version(&params, "node")?, given.read()?);
     let request = pb::UpdateNodeRequest { id, version, spec: Some(spec) };
-    Ok(warned(&api.control().update_node(request).await?))
+    Ok(warned(&api.control().update_node(request).await?.get_ref().warnings))
 }
 
 /// `DELETE /nodes/{id}`
@@ -72,13 +72,14 @@ pub(crate) async fn remove(
     params: Params,
 ) -> Result<Response, Failure> {
     let force = flag(&params, "force");
-    Ok(warned(&api.control().remove_node(pb::RemoveNodeRequest { id, force }).await?))
+    let removed = api.control().remove_node(pb::RemoveNodeRequest { id, force }).await?;
+    Ok(warned(&removed.get_ref().warnings))
 }
 
 /// Docker's empty response, or a body with `Warnings` if there are any. Its client ignores the body.
-pub(crate) fn warned<T>(response: &tonic::Response<T>) -> Response {
-    match skep_wire::warnings_of(response) {
-        warnings if warnings.is_empty() => ().into_response(),
+pub(crate) fn warned(warnings: &[String]) -> Response {
+    match warnings {
+        [] => ().into_response(),
         warnings => axum::Json(serde_json::json!({ "Warnings": warnings })).into_response(),
     }
 }
@@ -282,12 +283,9 @@ impl Node {
                 },
                 engine: Engine {
                     engine_version: description.engine_version.clone(),
-                    labels: description
-                        .plain_engine_labels()
-                        .map(|(key, value)| (key.clone(), value.clone()))
-                        .collect_map(),
+                    labels: description.engine_labels(),
                     plugins: PLUGINS,
-                    skep_capabilities: description.capabilities().map(str::to_owned).collect(),
+                    skep_capabilities: capabilities(description),
                 },
                 tls_info: root.map(|root| root.of_node(description.issuer)).unwrap_or_default(),
             },
@@ -324,6 +322,13 @@ fn reachability(id: &str, all: &All) -> &'static str {
     } else {
         "unreachable"
     }
+}
+
+/// What a node advertises, and the features that its release implies.
+fn capabilities(node: &skep_api::NodeDescription) -> BTreeSet<String> {
+    let is_current = node.level >= skep_api::membership::FEATURE_LEVEL;
+    let implied = skep_api::capability::IMPLIED.iter().filter(|_| is_current);
+    node.capabilities.iter().cloned().chain(implied.map(|name| (*name).to_owned())).collect()
 }
 
 #[cfg(test)]

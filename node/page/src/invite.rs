@@ -42,7 +42,7 @@ pub(crate) async fn preview(
     Json(visit): Json<Redemption>,
 ) -> Result<Json<Value>, Failure> {
     let token = pb::InvitationToken { text: visit.token };
-    let preview = door.anonymous(remote).invitations().preview_invitation(token).await;
+    let preview = door.anonymous(remote).hosting().preview_invitation(token).await;
     let preview = preview.map_err(refused)?.into_inner();
     Ok(Json(json!({
         "name": preview.suggested_name,
@@ -75,7 +75,7 @@ pub(crate) async fn accept(
         name: visit.name.trim().to_owned(),
         proof: token.proof(),
     };
-    let accepted = door.anonymous(remote).invitations().accept_invitation(request).await;
+    let accepted = door.anonymous(remote).hosting().accept_invitation(request).await;
     let accepted = accepted.map_err(refused)?.into_inner();
     let body = Json(json!({
         "tenant": accepted.tenant.map(|tenant| tenant.name),

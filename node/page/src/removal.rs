@@ -5,7 +5,7 @@ use axum::extract::{Query, State};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use skep_api::{ErrorCode, Result};
-use skep_wire::{code_of, from_status, pb};
+use skep_wire::{from_status, pb};
 use tonic::Status;
 
 use crate::api::Api;
@@ -66,7 +66,7 @@ pub(crate) async fn needs(
 pub(crate) async fn remove(api: &Api, kind: Kind, name: String) -> Result<Vec<String>> {
     call(api, kind, name).await.map_err(|status| {
         let error = from_status(&status);
-        match code_of(&status) {
+        match error.code {
             // Its own hint offers a flag of the command line.
             Some(ErrorCode::StoreInUse) => error.hint("remove the services that use it first"),
             Some(ErrorCode::SeveralNames) => error.hint("remove the names one by one"),
@@ -81,10 +81,14 @@ async fn call(api: &Api, kind: Kind, name: String) -> std::result::Result<Vec<St
         Kind::Config => drop(api.control().remove_config(pb::ByName { name }).await?),
         Kind::Image => drop(api.node().remove_image(pb::ImageByName { name, force }).await?),
         Kind::Invitation => drop(api.hosting().remove_invitation(pb::ByName { name }).await?),
-        Kind::Network => drop(api.control().remove_network(pb::ByName { name }).await?),
+        Kind::Network => drop(
+            api.control()
+                .remove_network(pb::RemoveNetworkRequest { name, is_prune: false })
+                .await?,
+        ),
         Kind::Node => {
             let request = pb::RemoveNodeRequest { id: name, force };
-            return Ok(skep_wire::warnings_of(&api.control().remove_node(request).await?));
+            return Ok(api.control().remove_node(request).await?.into_inner().warnings);
         }
         Kind::Secret => drop(api.control().remove_secret(pb::ByName { name }).await?),
         Kind::Service => drop(api.control().remove_service(pb::ByName { name }).await?),

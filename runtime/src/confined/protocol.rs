@@ -206,7 +206,7 @@ pub(crate) enum Call {
     /// The response is a `Result` with the number of an error.
     SetMode {
         space: usize,
-        change: crate::host::files::ModeChange,
+        change: skep_storage::ModeChange,
     },
     /// The response is an optional `Capacity`.
     Capacity {
@@ -363,6 +363,10 @@ enum OutcomeDef {
         limit: Bytes,
     },
     OutOfGuestMemory {
+        #[serde(with = "BytesDef")]
+        limit: Bytes,
+    },
+    OutOfTenantMemory {
         #[serde(with = "BytesDef")]
         limit: Bytes,
     },

@@ -14,9 +14,10 @@ use sha2::Digest as _;
 use skep_api::{Digest, Grant, Limits};
 use skep_runtime::{
     Answerer, Component, Connection, Datagram, HttpBody, Inbox, InboxHandle, Listener,
-    ListenerHandle, Network, NetworkError, Outcome, Output, OutputStream, Pipe, Plan, Runtime,
+    ListenerHandle, Network, NetworkError, Outcome, Output, OutputStream, Plan, Runtime,
     RuntimeConfig, Sandbox, Server, Visit, inbox, listener,
 };
+use skep_runtime_base::Pipe;
 
 /// A generous timeout, for busy machines.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
@@ -53,7 +54,7 @@ impl Bench {
     }
 
     pub(crate) fn start_code(&self, component: &Component, plan: Plan) -> Sandbox {
-        self.runtime.start(component, plan, Default::default()).unwrap()
+        self.runtime.start(component, plan).unwrap()
     }
 
     pub(crate) async fn start_with_large_memory(&self, guest: &str, plan: Plan) -> Sandbox {
@@ -128,14 +129,8 @@ impl Stage {
 
     pub(crate) fn plan(self, name: &str, args: &[&str]) -> Plan {
         let args = [name].iter().chain(args).map(|arg| (*arg).to_owned()).collect();
-        Plan {
-            grant: Grant { args, ..self.grant },
-            files: self.files,
-            dirs: self.dirs,
-            network: self.network,
-            output: self.output,
-            tracer: None,
-        }
+        let plan = Plan::new(Grant { args, ..self.grant }, self.network, self.output);
+        Plan { files: self.files, dirs: self.dirs, ..plan }
     }
 }
 

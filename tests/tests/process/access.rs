@@ -34,12 +34,12 @@ const CALLS: &[(Role, &str, &[&str])] = &[
         "GetNode", "ListNodes", "GetSecret", "ListSecrets", "GetConfig", "ListConfigs", "GetNetwork",
         "ListNetworks", "Watch", "Events",
     ]),
-    (Operator, "Hosting", &["GetSources", "SaveSources"]),
+    (Operator, "Hosting", &["GetSources"]),
     (Admin, "LocalNode", &[
         "InitSwarm", "RestoreSwarm", "JoinSwarm", "LeaveSwarm", "UnlockSwarm",
     ]),
     (Operator, "LocalNode", &[
-        "StatPath", "ExportPath", "Stat", "Export", "Import", "LoadImage", "PullImage", "PushImage",
+        "StatPath", "Stat", "Export", "Import", "LoadImage", "PullImage", "PushImage",
         "RemoveImage", "ResolveImage", "TagImage", "SaveImages", "LoadImages", "PruneImages",
         "RemoveVolume", "CreateVolume", "PruneVolumes", "CheckLogin", "PutFile", "GetFile",
     ]),
@@ -55,7 +55,7 @@ const CALLS: &[(Role, &str, &[&str])] = &[
         "CreateWebhook", "ListWebhooks", "RemoveWebhook", "ResumeWebhook", "TestWebhook",
     ]),
     (Operator, "Operations", &[
-        "AcknowledgeProblem", "UnacknowledgeProblem", "PinNode", "PinNodeTo", "UnpinNode", "UpdateNow",
+        "AcknowledgeProblem", "UnacknowledgeProblem", "PinNode", "UnpinNode", "UpdateNow",
     ]),
     (Viewer, "Operations", &[
         "ListProblems", "ListAcknowledgedProblems", "ListFailingServices", "ListTargets",

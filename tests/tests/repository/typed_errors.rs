@@ -1,4 +1,4 @@
-//! Only the compatibility codec searches the text of an error.
+//! Only the migration of old data searches the text of an error.
 //!
 //! This check goes by the names of fields, so it misses a text that is first bound to a variable.
 
@@ -9,8 +9,8 @@ use skep_tests::{files_below, repository};
 
 const DIRECTORIES: [&str; 9] =
     ["api", "builder", "cli", "data", "lib", "manager", "node", "runtime", "worker"];
-/// The codec, and a test module.
-const EXEMPT: [&str; 2] = ["api/src/codec", "lib/compose/src/schema/every_key.rs"];
+/// The migration, and a test module.
+const EXEMPT: [&str; 2] = ["manager/src/migrate", "lib/compose/src/schema/every_key.rs"];
 const TEXTS: [&str; 3] = [".message", ".message()", ".err"];
 const SEARCHES: [&str; 5] = [".contains(", ".starts_with(", ".ends_with(", " == \"", " != \""];
 
@@ -29,7 +29,7 @@ fn no_branch_searches_an_errors_text() -> Result<()> {
             }
         }
     }
-    ensure!(problems.is_empty(), "match a type of api/src/codec/texts/:\n{}", problems.join("\n"));
+    ensure!(problems.is_empty(), "match a kind, a code or a cause:\n{}", problems.join("\n"));
     Ok(())
 }
 

@@ -24,9 +24,7 @@ pub(crate) fn describe(
 }
 
 fn with(node: &NodeDescription, conditions: &[NodeCondition]) -> NodeDescription {
-    let mut node = node.clone();
-    node.set_conditions(conditions);
-    node
+    NodeDescription { conditions: conditions.iter().copied().collect(), ..node.clone() }
 }
 
 #[cfg(test)]
@@ -40,7 +38,10 @@ mod tests {
         let mut described = describe(node.subscribe(), conditions.clone());
         let raised = conditions.raise(NodeCondition::DiskFull);
         described.changed().await.unwrap();
-        assert_eq!(described.borrow().conditions(), [NodeCondition::DiskFull]);
+        assert_eq!(
+            described.borrow().conditions,
+            std::collections::BTreeSet::from([NodeCondition::DiskFull])
+        );
         drop(raised);
         described.changed().await.unwrap();
         assert_eq!(*described.borrow(), NodeDescription::default());

@@ -11,15 +11,15 @@ use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use hyper::{Request, Response};
 use skep_api::{
-    Assignment, CronOutcome, Digest, Durations, Error, OrderBy, Probe, StorageGrant, TaskState,
-    TenantGrant, Time, TriggerGrant, WorkloadKind,
+    Assignment, CronOutcome, Digest, Durations, Error, OrderBy, Probe, StorageGrant, TaskCause,
+    TaskState, TenantGrant, Time, TriggerGrant, WorkloadKind,
 };
 use skep_images::{ImageStore, RunnableImage, RunnablePart};
+pub(crate) use skep_runtime::Stream;
 use skep_runtime::{
     AppPart, Child, ChildRequest, Component, FileTree, HttpBody, ImageFiles, Outcome, Plan,
-    PlanExtension, Runtime, Sandbox, SandboxStats, ShellCode, Snapshot, TenantRuntime, Tenants,
+    Runtime, Sandbox, SandboxStats, ShellCode, Snapshot, TenantRuntime, Tenants,
 };
-pub(crate) use skep_store::Stream;
 use skep_worker_core::Usage;
 
 use super::attachment::Attachment;
@@ -45,7 +45,7 @@ pub(crate) trait Engine: Send + Sync + 'static {
     }
 
     /// A status message for the tasks that wait for an image.
-    fn progress(&self, _image: &str) -> Option<String> {
+    fn progress(&self, _image: &str) -> Option<(TaskCause, String)> {
         None
     }
 
@@ -113,7 +113,7 @@ pub(crate) trait Ready: Send + Sync {
     }
 
     /// Starts it with its granted resources.
-    fn start(&self, plan: Plan, extension: PlanExtension) -> Result<Arc<dyn Running>, Error>;
+    fn start(&self, plan: Plan) -> Result<Arc<dyn Running>, Error>;
 }
 
 /// A running task. Dropping it kills it.
@@ -239,8 +239,9 @@ impl Engine for Sandboxes {
         let is_unproven = grant.needs_image_proof && task.status.state != TaskState::Running;
         let asks_registry = is_unproven && self.images.qualified(image) != image;
         if is_unproven && !asks_registry && grant.has_foreign_image_name {
-            return Err(Error::not_found(format!("No such image: {image}"))
-                .hint("load it as `STACK/NAME`, or name its registry"));
+            return Err(
+                Error::no_such_image(image).hint("load it as `STACK/NAME`, or name its registry")
+            );
         }
         if asks_registry || self.images.component(image).is_none() {
             self.download(task, grant).await?;
@@ -256,10 +257,11 @@ impl Engine for Sandboxes {
         self.download(task, grant).await.map(|()| true)
     }
 
-    fn progress(&self, image: &str) -> Option<String> {
-        self.fetcher.progress(image).or_else(|| {
+    fn progress(&self, image: &str) -> Option<(TaskCause, String)> {
+        self.fetcher.progress(image).map(|text| (TaskCause::Downloading, text)).or_else(|| {
             let component = self.images.component(image)?.digest;
-            (!self.runtime.has_code(&component)).then(|| "compiling".to_owned())
+            (!self.runtime.has_code(&component))
+                .then(|| (TaskCause::Compiling, "compiling".to_owned()))
         })
     }
 
@@ -432,25 +434,21 @@ impl Ready for Compiled {
         self.parts.iter().any(|part| part.0.is_baseline())
     }
 
-    fn start(
-        &self,
-        mut plan: Plan,
-        mut extension: PlanExtension,
-    ) -> Result<Arc<dyn Running>, Error> {
+    fn start(&self, mut plan: Plan) -> Result<Arc<dyn Running>, Error> {
         if plan.grant.tenant.is_some() {
             return Err(Error::internal("the task's stack was given to a tenant while it started"));
         }
-        super::plan::apply_image(&self.image, &mut plan, &mut extension)?;
-        extension.image_owner = Some(self.image.clone());
+        super::plan::apply_image(&self.image, &mut plan)?;
+        plan.image_owner = Some(self.image.clone());
         if let Some(app) = &self.image.app {
             let parts = self.parts.iter().cloned().map(|(code, files)| AppPart::new(code, files));
-            return Ok(Arc::new(self.runtime.start_app(app, parts.collect(), plan, extension)?));
+            return Ok(Arc::new(self.runtime.start_app(app, parts.collect(), plan)?));
         }
         let (component, files) = &self.parts[0];
         component.check_policy(&plan.grant)?;
-        extension.image_files.clone_from(files);
-        extension.snapshot.clone_from(&self.snapshot);
-        Ok(Arc::new(self.runtime.start(component, plan, extension)?))
+        plan.image_files.clone_from(files);
+        plan.snapshot.clone_from(&self.snapshot);
+        Ok(Arc::new(self.runtime.start(component, plan)?))
     }
 }
 

@@ -10,9 +10,10 @@ use std::sync::Arc;
 use skep_api::{Assignment, Bytes, DirGrant, DirSource, Error, FileGrant, FileSource};
 use skep_images::RunnableImage;
 use skep_runtime::{
-    DiskReserve, FileData, Plan, PlanDir, PlanDirSource, PlanExtension, PlanFile, Space,
-    TemplateInputs, WritableLayer,
+    FileData, Output, OutputStream, Plan, PlanDir, PlanDirSource, PlanFile, TemplateInputs,
+    WritableLayer,
 };
+use skep_storage::{DiskReserve, Space};
 use skep_worker_core::WantedSet;
 
 use crate::storage::binds::Binds;
@@ -51,12 +52,8 @@ pub(super) fn hosts(task: &Assignment) -> Vec<(String, IpAddr)> {
 }
 
 /// Adds what a task's image contributes: its defaults and its directory layer.
-pub(super) fn apply_image(
-    image: &RunnableImage,
-    plan: &mut Plan,
-    extension: &mut PlanExtension,
-) -> Result<(), Error> {
-    extension.interpreter = image.defaults.interpreter_kind(&plan.grant);
+pub(super) fn apply_image(image: &RunnableImage, plan: &mut Plan) -> Result<(), Error> {
+    plan.interpreter = image.defaults.interpreter_kind(&plan.grant);
     image.defaults.apply(&mut plan.grant);
     // As in Docker, a variable of the service or the image wins.
     if plan.grant.env.iter().all(|(name, _)| name != "HOSTNAME") {
@@ -206,6 +203,16 @@ fn plan_dir(
         }
     };
     Ok(PlanDir { path: dir.path.clone(), source, read_only: dir.read_only })
+}
+
+/// Writes lines to a task's standard error, without keeping its log open.
+pub(crate) fn error_log(output: &Arc<dyn Output>) -> impl Fn(&str) + Send + Sync + use<> {
+    let output = Arc::downgrade(output);
+    move |line: &str| {
+        if let Some(output) = output.upgrade() {
+            output.line(OutputStream::Stderr, line.as_bytes());
+        }
+    }
 }
 
 #[cfg(test)]

@@ -14,7 +14,8 @@ use http_body_util::{BodyExt, Full};
 use hyper::{Request, Response};
 use parking_lot::Mutex;
 use skep_api::{Assignment, Bytes, Digest, Error, Id, Node, PeerNode, Task, WorkloadKind};
-use skep_runtime::{DiskReserve, HttpBody, NetworkError, Outcome, Plan};
+use skep_runtime::{HttpBody, NetworkError, Outcome, Plan};
+use skep_storage::DiskReserve;
 use skep_worker_core::Usage;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Notify, watch};
@@ -277,7 +278,7 @@ impl Ready for FakeReady {
         self.kind
     }
 
-    fn start(&self, plan: Plan, _: skep_runtime::PlanExtension) -> Result<Arc<dyn Running>, Error> {
+    fn start(&self, plan: Plan) -> Result<Arc<dyn Running>, Error> {
         let run = FakeRun::new(None, Some(plan));
         run.ail(self.ails);
         self.runs.lock().push(run.clone());

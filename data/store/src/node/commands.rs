@@ -12,7 +12,7 @@
 
 use prost::Message;
 use skep_api::{Bytes, Id, StoreHome, StoreRecord};
-use skep_runtime::{StoreError, StoreResult};
+use skep_storage::{StoreError, StoreResult};
 use skep_wire::pb::access_store::Access;
 use skep_wire::{STORE_DATA_BYTES_MAX, pb};
 
@@ -63,7 +63,7 @@ impl NodeStores {
         streams: &mut JobStreams<'_>,
     ) -> StoreResult<()> {
         let id = store.id;
-        let (home, route) = match store.home() {
+        let (home, route) = match store.home {
             StoreHome::Group => {
                 (&self.replicas.home, Route::Group(&self.replicas, ServedSession::default()))
             }

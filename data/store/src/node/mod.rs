@@ -10,7 +10,6 @@
 
 pub(crate) mod commands;
 mod full;
-mod job;
 mod report;
 mod runner;
 mod server;
@@ -75,6 +74,11 @@ impl NodeStores {
             home,
             replicas,
         })
+    }
+
+    /// The node that has these stores.
+    pub fn node(&self) -> Id<Node> {
+        self.node
     }
 
     /// Follows the managers' plan for backups. `None` disables them.

@@ -8,7 +8,7 @@ use skep_api::{
     Tombstone,
 };
 use skep_data_core::IdentityFile;
-use skep_runtime::{DiskReserve, FileTree, Space};
+use skep_storage::{DiskReserve, Space};
 
 use super::*;
 use crate::home::catalog::Catalog;
@@ -36,12 +36,12 @@ impl Volumes for NoVolumes {
         Vec::new()
     }
 
-    fn files(&self, name: &str) -> Result<FileTree> {
+    fn data_space(&self, name: &str) -> Result<Arc<Space>> {
         panic!("there is no volume {name}")
     }
 
     fn restore(&self, name: &str, _: &StorageGrant, _: &mut dyn std::io::Read) -> Result<()> {
-        self.files(name).map(drop)
+        self.data_space(name).map(drop)
     }
 }
 
@@ -94,7 +94,8 @@ async fn a_directory_learns_its_name_and_a_fence_outlasts_a_restart() {
     changed.changed().await.unwrap();
     assert_eq!(increment(&home, STORE).await, Ok(1));
 
-    let successor = StoreRecord { id: Id::from_u128(3), home: Id::from_u128(4) };
+    let successor =
+        StoreRecord { id: Id::from_u128(3), home: skep_api::StoreHome::Node(Id::from_u128(4)) };
     let sending = catalog.begin_sending(STORE).unwrap();
     sending.fence(successor).await.unwrap();
     assert_eq!(catalog.report().await.unwrap().unwrap().stores[0].fence, None);

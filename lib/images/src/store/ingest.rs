@@ -221,7 +221,7 @@ impl Inner {
             inner.claim(digest)?;
             inner.change(|index| {
                 index.add(digest, image, name)?;
-                index.info(digest).ok_or_else(|| no_such_image(&digest.to_string()))
+                index.info(digest).ok_or_else(|| no_such_image(digest.to_string()))
             })
         })
         .await
@@ -314,7 +314,7 @@ impl Inner {
         let bytes = self.blobs.read(&image).await?;
         match read_manifest(&bytes) {
             Ok(Manifest::Image(layout)) => Ok((bytes, layout)),
-            Ok(Manifest::Index(_)) => Err(no_such_image(&image.to_string())),
+            Ok(Manifest::Index(_)) => Err(no_such_image(image.to_string())),
             Err(reason) => Err(not_runnable(&image.to_string(), reason)),
         }
     }

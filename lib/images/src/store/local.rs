@@ -59,7 +59,7 @@ impl ImageStore {
             inner.change(|index| {
                 let digest = inner.find(index, &source)?;
                 let image = index.images.get(&Key(digest)).cloned();
-                let image = image.ok_or_else(|| no_such_image(&source))?;
+                let image = image.ok_or_else(|| no_such_image(source))?;
                 index.add(digest, image, Some((tagged, Origin::Loaded)))
             })
         })
@@ -193,7 +193,7 @@ impl Inner {
     }
 
     pub(super) fn info(&self, digest: Digest) -> Result<ImageInfo, ImageError> {
-        self.index().info(digest).ok_or_else(|| no_such_image(&digest.to_string()))
+        self.index().info(digest).ok_or_else(|| no_such_image(digest.to_string()))
     }
 
     fn forget_unused(

@@ -44,7 +44,7 @@ pub use self::archive::Saved;
 pub use self::composition::Composition;
 pub use self::edit::ImageSources;
 pub use self::garbage_collection::Tidy;
-pub use self::interpreters::{ImageInterpreters, UpcomingInterpreter, installed_interpreter};
+pub use self::interpreters::installed_interpreter;
 pub use self::peers::{BlobSource, Pieces};
 pub use self::remote::Resolution;
 pub use self::requirements::Requirements;
@@ -475,8 +475,8 @@ fn forget_incomplete(index: &mut Index, blobs: &Blobs) {
     }
 }
 
-fn no_such_image(name: &str) -> ImageError {
-    ImageError::NoSuchImage { name: crate::name::excerpt(name), asked: None }
+fn no_such_image(name: impl AsRef<str>) -> ImageError {
+    ImageError::NoSuchImage { name: crate::name::excerpt(name.as_ref()), asked: None }
 }
 
 /// Runs file work on the store off the async threads.

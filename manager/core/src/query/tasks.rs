@@ -149,7 +149,7 @@ pub(crate) fn may_run(view: &View, task: &Task) -> bool {
 /// Whether managers stopped a task because its node no longer met its constraints.
 pub(crate) fn is_thrown_out(task: &Task) -> bool {
     task.status.state == TaskState::Rejected
-        && task.status.cause() == Some(skep_api::TaskCause::Evicted)
+        && task.status.cause == Some(skep_api::TaskCause::Evicted)
 }
 
 /// Whether a task speaks against its version.
@@ -187,7 +187,7 @@ pub(crate) fn stays(view: &View, task: &Task) -> bool {
         && task.node.and_then(|node| view.node(node)).is_some_and(is_away)
         && view
             .service(task.service)
-            .is_some_and(|service| view.service_settings(service).stays_on_disconnect)
+            .is_some_and(|service| view.service_settings(service).options.stays_on_disconnect)
 }
 
 /// Makes nodes report the load of a service that sleeps or autoscales on requests.

@@ -152,8 +152,8 @@ impl Tables {
                 self.level = self.level.max(*level);
                 Ok(None)
             }
-            Change::TaskAssign { task, node, ports, addresses, generic, status } => Ok(self
-                .write_task(*task, TaskHappened::Assigned, |next, time| {
+            Change::TaskAssign { task, node, ports, addresses, generic, node_labels, status } => {
+                Ok(self.write_task(*task, TaskHappened::Assigned, |next, time| {
                     if next.node.is_some() {
                         return;
                     }
@@ -161,8 +161,10 @@ impl Tables {
                     next.ports.clone_from(ports);
                     next.addresses.clone_from(addresses);
                     next.generic.clone_from(generic);
+                    next.node_labels.clone_from(node_labels);
                     advance_status(&mut next.status, status, time);
-                })),
+                }))
+            }
         }
     }
 
@@ -305,7 +307,6 @@ impl Tables {
     }
 
     fn write_config(&mut self, config: &Config, meta: Meta) -> Result<(), ApplyError> {
-        // `ApplyError` is exhaustive and released, so it cannot gain a variant for this.
         let key = Key::Config(config.id);
         let decoded = Decoded::new(config).map_err(|_| ApplyError::Missing { key })?;
         if let Some(Decoded::Rotation(rotation)) = &decoded {

@@ -5,8 +5,8 @@ use std::fmt;
 use std::time::Duration;
 
 use skep_api::{
-    Access, Authority, Cluster, Config, Deed, Generic, Id, Image, Meta, Network, Node, PortConfig,
-    Secret, Service, Task, TaskAddress, TaskState, TaskStatus, Time,
+    Access, Authority, Cluster, Config, Deed, FrozenLabels, Generic, Id, Image, Meta, Network,
+    Node, PortConfig, Secret, Service, Task, TaskAddress, TaskState, TaskStatus, Time,
 };
 
 /// The most changes per Raft entry, as in Swarm: an entry must be small enough to send and apply at
@@ -83,6 +83,8 @@ pub enum Change {
         addresses: Vec<TaskAddress>,
         /// The generic resources reserved for it.
         generic: BTreeMap<String, Generic>,
+        /// The node labels that its templates read.
+        node_labels: Option<Box<FrozenLabels>>,
         /// PENDING with the reason, or ASSIGNED.
         status: TaskStatus,
     },

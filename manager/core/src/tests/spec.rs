@@ -7,8 +7,8 @@ use std::time::Duration;
 use skep_api::{
     ConfigRef, ConfigSpec, EndpointMode, FileTarget, Generic, Id, LogDriver, Mode, Mount,
     MountKind, NetworkAttachment, NetworkSpec, PortConfig, Preference, Protocol, PublishMode,
-    RestartCondition, SecretBytes, SecretRef, SecretSpec, ServiceSpec, TaskState, UpdateConfig,
-    UpdateFailureAction, UpdateOrder, standalone,
+    RestartCondition, SecretBytes, SecretRef, SecretSpec, ServiceSpec, TaskCause, TaskError,
+    TaskState, UpdateConfig, UpdateFailureAction, UpdateOrder, standalone,
 };
 
 pub(crate) fn service_spec(name: &str, settings: &[&str]) -> ServiceSpec {
@@ -131,6 +131,7 @@ fn port(value: &str, mode: PublishMode) -> PortConfig {
         target: target.parse().expect(value),
         mode,
         name: String::new(),
+        host_ip: None,
     }
 }
 
@@ -194,4 +195,21 @@ pub(super) fn generic(all: &mut BTreeMap<String, Generic>, text: &str) {
         Ok(count) => drop(all.insert(kind.to_owned(), Generic::Count(count))),
         Err(_) => drop(all.insert(kind.to_owned(), Generic::Names(names()))),
     }
+}
+
+/// The error in `"TEXT[; hint: HINT]" [CAUSE]` at the end of a line, where a number is a closed port.
+pub(super) fn error(line: &str) -> TaskError {
+    let mut parts = line.split('"').skip(1);
+    let mut error = TaskError::new(parts.next().unwrap_or_default(), None);
+    error.hint = error.text.split_once("; hint: ").map(|(_, hint)| hint.to_owned());
+    match parts.next().unwrap_or_default().trim() {
+        "" => {}
+        "no-image" => error.cause = Some(TaskCause::NoSuchImage),
+        "own-memory" => error.cause = Some(TaskCause::OutOfMemory),
+        "tenant-memory" => error.cause = Some(TaskCause::TenantOutOfMemory),
+        "node-memory" => error.cause = Some(TaskCause::NodeOutOfMemory),
+        "wrong-target" => error.cause = Some(TaskCause::WrongTarget),
+        port => error.closed_ports.push(port.parse().expect(line)),
+    }
+    error
 }

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use skep_api::{
-    Author, Caller, CodedError, Digest, Error, ErrorKind, IdGen, NodeState, OrderBy, Provenance,
-    Result, RevisionOrigin, RoutePorts, RouteSpec, RouteTls, Service, Time,
+    Author, Caller, Digest, Error, ErrorKind, IdGen, NodeState, OrderBy, Provenance, Result,
+    RevisionOrigin, RoutePorts, RouteSpec, RouteTls, Service, Time,
 };
 use skep_manager_core::hosting::{
     self, Invitation, Starter, VISITOR_NAME_RULE, check_visitor_name,
@@ -69,10 +69,10 @@ impl Inner {
         &self,
         request: pb::AcceptInvitationRequest,
         from: Option<IpAddr>,
-    ) -> std::result::Result<pb::AcceptedInvitation, CodedError> {
+    ) -> Result<pb::AcceptedInvitation> {
         let proof = super::proof(&request.proof)?;
         if proof == super::invitations::TRIAL_PROOF {
-            return Err(Error::invalid("the proof is not the digest of a token").into());
+            return Err(Error::invalid("the proof is not the digest of a token"));
         }
         self.group.read().await.map_err(|error| conceal("", &error.into()))?;
         crate::timekeeper::catch_up(&self.group).await;
@@ -123,7 +123,7 @@ impl Inner {
         view: &View,
         visitor: &Visitor,
         ids: &mut IdGen,
-    ) -> std::result::Result<Vec<Change>, CodedError> {
+    ) -> Result<Vec<Change>> {
         if view.access_of(visitor.proof).is_some() {
             return Ok(Vec::new());
         }
@@ -191,7 +191,7 @@ fn conceal(key: &str, error: &Error) -> Error {
 
 /// The URLs of the routes of `services`, or else of their published ports.
 fn urls(view: &View, services: &[&Service], invitation: &Invitation) -> Vec<String> {
-    let routes = services.iter().flat_map(|it| RouteSpec::declared(&it.spec.labels));
+    let routes = services.iter().flat_map(|it| it.spec.options().routes.clone());
     let served = routes.filter(|it| it.wildcard_domain().is_none() && it.redirect_to.is_none());
     let mut urls = Vec::from_iter(served.map(|route| route_url(view, &route)));
     if urls.is_empty() {
@@ -213,7 +213,7 @@ fn urls(view: &View, services: &[&Service], invitation: &Invitation) -> Vec<Stri
 
 fn route_url(view: &View, route: &RouteSpec) -> String {
     let ready = view.nodes().filter(|node| node.status.state == NodeState::Ready);
-    let nodes = Vec::from_iter(ready.map(|node| RoutePorts::of(&node.description)));
+    let nodes = Vec::from_iter(ready.map(|node| node.description.route_ports));
     let lowest = |port: fn(&RoutePorts) -> u16| nodes.iter().map(port).filter(|it| *it != 0).min();
     let settings = view.swarm_settings();
     let (scheme, port, default) = match lowest(|ports| ports.https) {

@@ -43,35 +43,6 @@ impl LoanService {
 }
 
 impl LoanService {
-    pub(crate) async fn create_lending_invitation(
-        &self,
-        request: Request<pb::CreateLendingInvitationRequest>,
-    ) -> RpcResult<pb::CreateInvitationResponse> {
-        let control =
-            self.control.current_for_caller(request.extensions(), "CreateInvitation").await?;
-        let pb::CreateLendingInvitationRequest { invitation, upstreams, .. } = request.into_inner();
-        answer(
-            Box::pin(control.0.create_invitation(invitation.unwrap_or_default(), &upstreams)).await,
-        )
-    }
-
-    pub(crate) async fn update_loan(
-        &self,
-        request: Request<pb::UpdateLoanRequest>,
-    ) -> RpcResult<pb::UpdateLoanResponse> {
-        let control = self.control.current_for_caller(request.extensions(), "UpdateLoan").await?;
-        let pb::UpdateLoanRequest { invitation, upstreams, remove, .. } = request.into_inner();
-        let written = control.0.write(|view, _| {
-            let stored = Invitation::named(view, &invitation)?;
-            let (change, warnings) =
-                Loan::admit(view, (&invitation, stored.uses), &upstreams, &remove)?;
-            let response = pb::UpdateLoanResponse { warnings };
-            // The first change fails if the invitation was removed meanwhile.
-            Ok((vec![view.put_record(&invitation, "", stored), change], response))
-        });
-        answer(written.await)
-    }
-
     pub(crate) async fn get_loan(
         &self,
         request: Request<pb::ByName>,

@@ -7,12 +7,11 @@ mod loans;
 mod rates;
 mod starter;
 
-use skep_api::{CollectMap, Digest, Error, Provisioner, Result, excerpt};
+use skep_api::{CollectMap, Digest, Error, Result, excerpt};
 use skep_manager_core::admit_put_image;
 use skep_manager_core::hosting::{Deletion, TenantTemplate, admit_share_image};
-use skep_wire::{MESSAGE_BYTES_MAX, pb};
+use skep_wire::pb;
 use tonic::Request;
-use tonic::service::Routes;
 
 pub(super) use self::deletions::blocked_deletions;
 pub(crate) use self::loans::LoanService;
@@ -22,11 +21,6 @@ use crate::images::hold_by_most;
 use crate::response::{RpcResult, answer};
 
 impl Inner {
-    /// The caller's rights, if it is a provisioner.
-    pub(super) fn provisioner(&self) -> Option<Provisioner> {
-        Provisioner::of(self.stack.as_deref()?)
-    }
-
     async fn put_template(&self, put: pb::PutTenantTemplateRequest) -> Result<pb::TenantTemplate> {
         let name = &put.name;
         let now = self.group.reader().clock.now();
@@ -98,11 +92,11 @@ impl Control {
         request: Request<pb::ListTenantTemplatesRequest>,
     ) -> RpcResult<pb::ListTenantTemplatesResponse> {
         let control = self.current_for_caller(request.extensions(), "ListTenantTemplates").await?;
-        let provisioner = control.0.provisioner();
+        let provisioner = control.0.provisioner.as_ref();
         let view = self.0.group.reader().view();
         let templates = view
             .all::<TenantTemplate>()
-            .filter(|(name, _)| provisioner.as_ref().is_none_or(|rights| rights.allows(name)))
+            .filter(|(name, _)| provisioner.is_none_or(|it| it.allows_template(name)))
             .map(|(name, template)| pb::TenantTemplate {
                 name: name.to_owned(),
                 settings: template.settings.clone(),
@@ -142,17 +136,6 @@ impl Control {
 }
 
 impl Control {
-    pub(crate) async fn deploy_expiring_stack(
-        &self,
-        request: Request<pb::DeployExpiringStackRequest>,
-    ) -> RpcResult<pb::DeployStackResponse> {
-        let control = self.current_for_caller(request.extensions(), "DeployStack").await?;
-        let (metadata, _, pb::DeployExpiringStackRequest { deploy, expires }) =
-            request.into_parts();
-        crate::timekeeper::catch_up(&self.0.group).await;
-        control.0.deploy_from(&metadata, deploy.unwrap_or_default(), Some(&expires)).await
-    }
-
     pub(crate) async fn list_stack_expiries(
         &self,
         request: Request<pb::ListStackExpiriesRequest>,

@@ -5,12 +5,12 @@ use prost::Message;
 use skep_api::{Error, ErrorKind, Result, StoreRecord};
 use skep_manager_core::{StoreName, View, note_action};
 use skep_wire::pb::access_store::Access;
-use skep_wire::{STORE_DATA_BYTES_MAX, pb, to_status};
+use skep_wire::{Job, pb, to_status};
 use tonic::{Request, Response, Status};
 
 use super::{StoreService, ready_node};
 use crate::response::{Messages, RpcResult};
-use crate::store_jobs::{Job, RunningJob};
+use crate::store_jobs::RunningJob;
 
 impl StoreService {
     pub(crate) async fn run_sql(

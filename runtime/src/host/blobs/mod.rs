@@ -17,6 +17,7 @@ mod upload;
 
 use std::sync::Arc;
 
+use skep_runtime_base::Charge;
 use wasmtime::Result;
 use wasmtime::component::{ComponentType, Lift, Lower, Resource};
 use wasmtime_wasi::p2::DynInputStream;
@@ -29,7 +30,6 @@ use super::files::blobs::Volume;
 use super::state::{HasState, State};
 use super::task::Task;
 use super::{Definitions, Interface};
-use crate::limits::memory::Charge;
 
 pub(super) const INTERFACES: &[Interface] = &[
     ("wasi:blobstore/blobstore@0.2.0-draft", blobstore),
@@ -237,7 +237,7 @@ impl Container {
 /// The task's bucket, or else its volume.
 fn blobs_of(task: &Task) -> BlobResult<Arc<dyn Blobs>> {
     match task.grant.blobs {
-        Some(_) => task.extension.blobs.clone().ok_or_else(|| "the bucket is not open".to_owned()),
+        Some(_) => task.blobs.clone().ok_or_else(|| "the bucket is not open".to_owned()),
         None => Ok(Arc::new(Volume::of(task.whole_tree.as_ref().unwrap_or(&task.tree))?)),
     }
 }

@@ -29,12 +29,12 @@ enum Rule {
 /// The rule for each method. A method that is missing here fails the test.
 #[rustfmt::skip]
 const RULES: &[(Rule, &str, &str)] = &[
-    (Closed, "Backups", "FollowBackup TuneBackups GetRestore BeginRestore RecordRestoreSave CancelRestore
+    (Closed, "Backups", "FollowBackup GetRestore BeginRestore RecordRestoreSave CancelRestore
         FinishRestore GetLineage AcceptBranch RecordProofs SaveData EnableBackups DisableBackups
         RequestBackup GetBackupStatus ListBackupObjects ReadBackupObject AdvanceRebuild RestoreVolume
         RetireOriginal MoveVolume CancelVolumeMove ListVolumeMoves ListEarlierCopies ListForeignVolumes
         AbandonVolume MatchVolumes CheckVolumeRestore"),
-    (Closed, "Broker", "UploadBackup ReportBackups ReportCoverage CompareVolume DeclareOrigin ReportFlaws
+    (Closed, "Broker", "UploadBackup ReportCoverage CompareVolume DeclareOrigin ReportFlaws
         AttachCommand SpendRequest Subscribe Publish ReportVolumes ReportBusyTasks ReportRequests
         ListOwnCopies CheckVolumeRemoval ListVolumeDependents ReportFaults ReportWrittenFiles HoldLogs
         CreateStore RunJob ReportStoreGroup ReportReplicatedStores ReportGroupCopy ReportStores ReportRuns
@@ -51,16 +51,16 @@ const RULES: &[(Rule, &str, &str)] = &[
         RemoveStack"),
     (Closed, "Dispatcher", "Session Heartbeat Assign UpdateTaskStatus TellUse Goodbye"),
     (Closed, "Hosting", "CreateInvitation ListInvitations RemoveInvitation UpdateInvitation CloseInvitation
-        RenewInvitation CreateLendingInvitation UpdateLoan GetLoan ShareImage PutTenantTemplate
+        RenewInvitation GetLoan ShareImage PutTenantTemplate
         ListTenantTemplates RemoveTenantTemplate PutTenants RemoveTenant UpdateTenantDefaults"),
     (Filtered, "Hosting", "ListVisitors ListSharedImages ListTenants GetTenantUsage"),
     (Owned, "Hosting", "PreviewInvitation AcceptInvitation GetProject ListVersions RestoreVersion SaveProject
-        ShareProject GetSharedProject ListLentUpstreams ListWrittenFiles GetSources SaveSources"),
+        ShareProject GetSharedProject ListLentUpstreams ListWrittenFiles GetSources"),
     (Closed, "LocalNode", "ListLocalStores InitSwarm RestoreSwarm JoinSwarm LeaveSwarm UnlockSwarm
         ListTasksHere ReadLogsHere PullImage PushImage TagImage SaveImages LoadImages PruneImages
         CreateVolume PruneVolumes DiskUsage TaskUsage"),
     (Filtered, "LocalNode", "OpenPage ListImages ListVolumes ListLocalCopies ListDependents"),
-    (Owned, "LocalNode", "StatPath ExportPath Stat Export Import PutFile GetFile LoadImage GetImage
+    (Owned, "LocalNode", "StatPath Stat Export Import PutFile GetFile LoadImage GetImage
         RemoveImage ResolveImage GetVolume RemoveVolume CheckLogin"),
     (Closed, "LocalTasks", "ListLocalTasks KillLocalTask"),
     (Owned, "Logs", "Read"),
@@ -68,7 +68,7 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Filtered, "NodeControl", "Info"),
     (Closed, "Operations", "AcceptTime CreateNamedToken ListNamedTokens RemoveNamedToken ListJoins
         ApproveJoin RejectJoin CreateWebhook ListWebhooks RemoveWebhook ResumeWebhook TestWebhook
-        AcknowledgeProblem UnacknowledgeProblem ReadmitNode ListTargets PinNode PinNodeTo UnpinNode
+        AcknowledgeProblem UnacknowledgeProblem ReadmitNode ListTargets PinNode UnpinNode
         UpdateNow"),
     (Filtered, "Operations", "ListProblems ListAcknowledgedProblems ListFailingServices CreateSignInCode
         GetCaller"),
@@ -82,7 +82,7 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Filtered, "Stacks", "GetLocalCa ListRevisions ListRetainedRoutes ListRoutes ListStackExpiries
         ListPrunedServices"),
     (Owned, "Stacks", "RestoreRevision ConfirmRollback RecordBuild GetRollout PromoteRollout AbortRollout
-        DeployExpiringStack RollbackStack"),
+        RollbackStack"),
     (Closed, "Stores", "AdoptStore RecoverStores"),
     (Filtered, "Stores", "ListStoreDetails GetStoreGroup ListStores"),
     (Owned, "Stores", "ExportStorePages CreateEmptyStore MoveStore RunSql GetKey SetKey ListKeys InspectStore
@@ -95,7 +95,10 @@ const RULES: &[(Rule, &str, &str)] = &[
 pub(super) async fn walk(class: &Class, neighbour: &Neighbour) -> Result<()> {
     let own = Own {
         service: get::<pb::Service>(class, "Control/GetService", "ann_web").await?,
-        image: get(class, "LocalNode/GetImage", "ann/app:1").await?,
+        image: get::<pb::GetImageResponse>(class, "LocalNode/GetImage", "ann/app:1")
+            .await?
+            .image
+            .unwrap_or_default(),
         wasm: fs::read(class.daemon.dir().join("app.wasm"))?,
         outside: class.outside.local_addr()?.to_string(),
     };
@@ -218,10 +221,6 @@ impl Own {
             "DeployStack" => {
                 message!(DeployStackRequest { stack: name, services: [named], prune: true })
             }
-            "DeployExpiringStack" => {
-                let deploy = pb::DeployStackRequest { stack: name, ..Default::default() };
-                message!(DeployExpiringStackRequest { deploy: deploy, expires: "1ms" })
-            }
             "AcceptInvitation" => {
                 let token = pb::InvitationToken { text: name };
                 message!(AcceptInvitationRequest { token: token, name: "new", proof: [1; 32] })
@@ -236,8 +235,8 @@ impl Own {
                 (start.target, start.port) = (name, 80);
                 message!(TaskInput { start: start })
             }
-            "Stat" | "StatPath" | "Export" => at.encode_to_vec(),
-            "ExportPath" => message!(ExportPathRequest { location: at }),
+            "Stat" | "StatPath" => at.encode_to_vec(),
+            "Export" => message!(ExportArchiveRequest { location: at }),
             "Import" => message!(ArchiveImportChunk { location: at }),
             "RollbackStack" => {
                 message!(RollbackStackRequest { stack: "ann", remove: [name] })

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use skep_api::{
     Assignment, AssignmentItem, CollectMap, Grant, Id, Node, OrderBy, Service, Slot, SlotGrant,
-    Task, TaskState, TaskStatus, Time, TriggerGrant, Verdict,
+    Task, TaskError, TaskState, TaskStatus, Time, TriggerGrant, Verdict,
 };
 
 use self::choice::{Choice, Member};
@@ -54,7 +54,7 @@ struct OwnedSlot {
     /// The tasks and stand-ins that have a sandbox, and since when each is healthy.
     active: BTreeMap<Id<Task>, Option<Time>>,
     /// The last version that was rolled back here, and its error.
-    rolled_back: Option<(u64, String)>,
+    rolled_back: Option<(u64, TaskError)>,
 }
 
 /// The stand-in of a task, or the original of a stand-in.
@@ -165,9 +165,8 @@ impl WantedSet {
             let since = before.active.get(&id).copied().flatten().unwrap_or(now);
             Some((id, (state == TaskState::Running).then_some(since)))
         });
-        let failed =
-            members.iter().find(|it| it.seen.status.verdict() == Some(Verdict::RolledBack));
-        let failed = failed.map(|it| (it.grant.version, it.seen.status.err.clone()));
+        let failed = members.iter().find(|it| it.seen.status.verdict == Some(Verdict::RolledBack));
+        let failed = failed.map(|it| (it.grant.version, it.seen.status.error()));
         let takes_over = |newest: &Member<'_>| {
             chosen == Some(Choice::Task(newest.task.task))
                 && newest.seen.run == Run::Running

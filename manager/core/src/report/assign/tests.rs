@@ -12,7 +12,10 @@ use crate::{ServiceWrite, admit_update_service};
 
 fn on(cluster: &Cluster, node: &str) -> BTreeMap<AssignmentKey, AssignmentItem> {
     let view = cluster.view();
-    assignments(&view, view.find_node(node).expect(node).id)
+    let mut items = assignments(&view, view.find_node(node).expect(node).id);
+    // Every node gets its settings.
+    items.remove(&AssignmentKey::Node);
+    items
 }
 
 fn tasks(items: &BTreeMap<AssignmentKey, AssignmentItem>) -> Vec<Assignment> {
@@ -180,8 +183,7 @@ fn a_port_says_how_its_clients_are_served() {
          update web label=skep.wait_for_task:0s label=skep.proxy_protocol:true",
     );
     let web = cluster.view().service_named("web").expect("web").clone();
-    let workload =
-        Workload { kind: WorkloadKind::Http, platform: "wasip2".to_owned(), needs: vec![] };
+    let workload = Workload::new(WorkloadKind::Http, "wasip2");
     let web = Service { workload: Some(workload), ..web };
     cluster.apply(vec![crate::Change::Update(crate::Object::Service(web))]);
     let expected = (Some(WorkloadKind::Http), Balance::RoundRobin, Duration::ZERO, true);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Node, NodeState, OrderBy, RoutePorts, RouteSpec, Service, ServiceSpec};
+use skep_api::{Node, NodeState, OrderBy, RouteSpec, Service, ServiceSpec};
 
 use crate::query::live::retention;
 use crate::report::assign::routed_tasks;
@@ -113,14 +113,14 @@ fn task_errors(view: &View, service: &Service, healthy: usize) -> Vec<String> {
 /// Warnings for a deploy of `spec` about nodes that will not serve its routes, ways around their
 /// protection, and Traefik labels.
 pub fn route_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
-    let routes = RouteSpec::declared(&spec.labels);
+    let routes = spec.options().routes.clone();
     let traefik = crate::write::routes::traefik::warning(spec);
     if routes.is_empty() {
         return Vec::from_iter(traefik);
     }
     let mut warnings = node_errors(view, |node| {
         reported_error(node).or_else(|| {
-            let (port, flag) = RoutePorts::of(&node.description).enabled().min()?;
+            let (port, flag) = node.description.route_ports.enabled().min()?;
             (port < node.description.lowest_port).then(|| {
                 format!("routes need port {port}: run `{}`, or set `{flag}`", open_port(port))
             })
@@ -134,7 +134,7 @@ pub fn route_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
 }
 
 fn reported_error(node: &Node) -> Option<String> {
-    let error = RoutePorts::error(&node.description)?;
+    let error = Some(&node.description.route_error).filter(|it| !it.is_empty())?;
     Some(error.chars().take(NODE_ERROR_CHARS_MAX).collect())
 }
 

@@ -16,7 +16,7 @@ mod tests;
 use skep_api::{
     Availability, EndpointSpec, Error, Healthcheck, Id, IdGen, Mode, MountKind, Node, NodeState,
     OrderBy, RestartCondition, Result, Service, ServiceOptions, ServiceSpec, Slot, StoreScope,
-    Task, TaskState, Workload, WorkloadKind, capability,
+    Task, TaskState, Workload, WorkloadKind,
 };
 
 use super::{name, service};
@@ -122,7 +122,7 @@ pub fn admit_command(
 }
 
 /// Refuses tasks for a service whose image only exports functions.
-pub fn admit_library(spec: &ServiceSpec) -> Result<()> {
+pub(crate) fn admit_library(spec: &ServiceSpec) -> Result<()> {
     if matches!(spec.mode, Mode::Replicated { replicas: 0 }) && spec.autoscale().is_none() {
         return Ok(());
     }
@@ -144,8 +144,7 @@ fn check_call(service: &Service, call: &str) -> Result<()> {
         ))
         .hint("pass large values through standard input or a volume"));
     }
-    let is_app =
-        |it: &Workload| it.is_handler() || it.capabilities().contains(&capability::INTERPRETERS);
+    let is_app = |it: &Workload| it.is_handler() || it.is_interpreted();
     if service.workload.as_ref().is_some_and(is_app) {
         let name = &service.spec.name;
         return Err(refused(format!(
@@ -193,7 +192,7 @@ fn workload(view: &View, service: &Service) -> Result<Option<Workload>> {
     let triggers = view.get::<ServiceTriggers>(&service.id.to_string());
     let is_handler = workload.kind.takes_requests()
         || triggers.is_some_and(|triggers| triggers.images.contains_key(image));
-    if is_handler && !workload.capabilities().contains(&capability::INTERPRETERS) {
+    if is_handler && !workload.is_interpreted() {
         let name = &service.spec.name;
         return Err(refused(format!("the image of service {name} is a handler, not a command"))
             .hint("use a Python or JavaScript app, or a component that exports `wasi:cli/run`"));
@@ -272,7 +271,7 @@ impl<'a> Places<'a> {
         let settings = view.service_settings(service);
         let has_local_data = has_volumes(&service.spec)
             || settings.mounts.iter().any(|(it, _)| matches!(it.kind, MountKind::Bind { .. }))
-            || settings.stores.values().any(|store| store.scope == Some(StoreScope::Node));
+            || settings.options.stores.values().any(|store| store.scope == Some(StoreScope::Node));
         Self { view, service, tasks, has_local_data }
     }
 

@@ -12,7 +12,7 @@ pub fn bind_external(view: &View, spec: &mut ServiceSpec) -> Vec<String> {
     spec.task.component.labels.remove(ImageDefaults::LABEL);
     if server.addresses.iter().any(|address| address.host == HOST_GATEWAY_NAME)
         && spec.task.placement.constraints.is_empty()
-        && !crate::state::labels::is_local(spec)
+        && !spec.options().is_local
         && view.nodes().nth(1).is_some()
     {
         notices.push(format!(
@@ -37,7 +37,7 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<()> {
                 .hint(format!("remove the label {label}")))
         }
         (true, false) if spec.mode.is_job() => {
-            Err(Error::invalid(format!("label {label}: the job {name} would never complete"))
+            Err(Error::invalid_option(label, format!("the job {name} would never complete"))
                 .hint("use the mode `replicated` or `global`"))
         }
         (true, false) => Ok(()),
@@ -62,11 +62,10 @@ mod tests {
     }
 
     #[test]
-    fn its_task_reaches_only_the_server_and_avoids_a_released_node() {
+    fn its_task_reaches_only_the_server() {
         let service = format!("svc db mode=global net=back {IMAGE} {BOUND}");
-        let swarm = devices(&format!("node released\nnet back internal=yes\n{service}"));
+        let swarm = devices(&format!("net back internal=yes\n{service}"));
         let grant = crate::grant(&swarm.view(), &swarm.find("db.n1")).unwrap();
         assert_eq!(grant.egress, skep_api::Destination::parse_list("db.test:7000").unwrap());
-        assert!(swarm.find("db.released").status.err.contains("missing external-servers"));
     }
 }

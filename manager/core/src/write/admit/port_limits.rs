@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Error, ErrorKind, PortConfig, Protocol, Result, Service};
+use skep_api::{Error, ErrorKind, PortConfig, Protocol, Result, Service, Subject};
 
 use crate::state::{Change, Key, Object, View};
 
@@ -19,7 +19,7 @@ pub const SWARM_PORTS: [(Protocol, u16); 3] = skep_api::membership::SWARM_PORTS;
 
 /// Checks the ports that `changes` add. `stack` is the scope of the caller's credential, and
 /// `ports_max` the number of ports that the swarm may publish in total.
-pub fn admit_ports(
+pub(crate) fn admit_ports(
     view: &View,
     stack: Option<&str>,
     changes: &[Change],
@@ -60,7 +60,7 @@ fn count(service: &Service) -> usize {
 
 /// The ports that the stored version of `service` does not have.
 fn added<'a>(view: &View, service: &'a Service) -> impl Iterator<Item = &'a PortConfig> {
-    let key = |port: &PortConfig| (port.protocol, port.published, port.host_ip());
+    let key = |port: &PortConfig| (port.protocol, port.published, port.host_ip);
     let stored = view.service(service.id).into_iter();
     let stored: BTreeSet<_> = stored.flat_map(|old| &old.spec.endpoint.ports).map(key).collect();
     service.spec.endpoint.ports.iter().filter(move |port| !stored.contains(&key(port)))
@@ -73,15 +73,17 @@ fn check(view: &View, stack: Option<&str>, port: &PortConfig) -> Result<()> {
         || (port.protocol == Protocol::Tcp && managers.any(|(_, own)| own.parse() == Ok(number)))
     {
         return Err(Error::invalid(format!("port {number} is reserved for traffic between nodes"))
-            .hint("publish another port"));
+            .hint("publish another port")
+            .about(Subject::Port(number)));
     }
-    let Some(addr) = port.host_ip() else { return Ok(()) };
+    let Some(addr) = port.host_ip else { return Ok(()) };
     let refused = |kind, rule: &str| {
         Error::new(kind, format!("port {number}: the host address {addr} needs {rule}"))
     };
     if stack.is_some() {
         return Err(refused(ErrorKind::PermissionDenied, "swarm-wide access")
-            .hint("remove the address, or ask an administrator to publish the port"));
+            .hint("remove the address, or ask an administrator to publish the port")
+            .about(Subject::Port(number)));
     }
     Ok(())
 }
@@ -95,10 +97,10 @@ mod tests {
     use super::*;
     use crate::tests::cluster;
 
-    fn publish(view: &View, name: &str, ports: std::ops::Range<u16>) -> Vec<Change> {
+    fn publish(view: &View, addr: &str, ports: std::ops::Range<u16>) -> Vec<Change> {
         let mut web = view.service_named("web").unwrap().clone();
         let port = |published| PortConfig {
-            name: name.into(),
+            host_ip: addr.parse().ok(),
             target: 80,
             published,
             ..Default::default()
@@ -112,13 +114,13 @@ mod tests {
     fn ports_that_would_harm_a_node_are_refused() {
         let view = cluster("node n1\nsvc web").view();
         assert_eq!(admit_ports(&view, None, &publish(&view, "", 80..90), 10), Ok(()));
-        for (stack, name, ports, message) in [
+        for (stack, addr, ports, message) in [
             (None, "", 80..91, "11 ports; the limit is 10"),
             (None, "", 2376..2379, "port 2377 is reserved"),
             (None, "", 7946..7947, "port 7946 is reserved"),
-            (Some("shop"), "@127.0.0.1", 80..81, "swarm-wide access"),
+            (Some("shop"), "127.0.0.1", 80..81, "swarm-wide access"),
         ] {
-            let error = admit_ports(&view, stack, &publish(&view, name, ports), 10).unwrap_err();
+            let error = admit_ports(&view, stack, &publish(&view, addr, ports), 10).unwrap_err();
             assert!(error.message.contains(message), "{error:?}");
         }
     }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use skep_api::{
     Compat, Error, Id, Origin, Result, RolloutStage, Service, ServiceSpec, SpecVersion, TaskState,
-    Time, UpdateFailureAction, UpdateState, UpdateStatus,
+    Time, UpdateFailureAction, UpdateState,
 };
 
 use crate::query::constraint::Constraint;
@@ -115,8 +115,7 @@ pub fn admit_promote_rollout(
     let failed = stages::failed(view, service, record, now);
     let next = record.opening(last.min(record.stage + 1), now, &failed);
     let message = stages::message(view, service, &next);
-    let update_status =
-        Some(UpdateStatus { state: UpdateState::Updating, message, ..status.clone() });
+    let update_status = Some(status.with(UpdateState::Updating, message));
     // A new spec version gives the slots that returned to the previous version another turn.
     let spec_version =
         if is_halted { SpecVersion(service.meta.version) } else { service.spec_version };
@@ -126,7 +125,7 @@ pub fn admit_promote_rollout(
 
 /// Refuses stages that the rest of the spec contradicts.
 pub(crate) fn check_stages(spec: &ServiceSpec, stages: &[RolloutStage]) -> Result<()> {
-    let invalid = |what: String| Error::invalid(format!("label {}: {what}", RolloutStage::LABEL));
+    let invalid = |what: String| Error::invalid_option(RolloutStage::LABEL, what);
     if spec.mode.is_job() {
         return Err(invalid(format!("a {} has no rolling updates", spec.mode.name()))
             .hint("remove the option, or set the mode to `replicated` or `global`"));

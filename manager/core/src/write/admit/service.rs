@@ -160,7 +160,8 @@ pub(super) fn draft_update(
     if kind(&spec.mode) != kind(&service.spec.mode) {
         let message = "service mode change is not allowed";
         return Err(Error::new(ErrorKind::Unimplemented, message)
-            .hint("remove the service and create it again"));
+            .hint("remove the service and create it again")
+            .in_setting("deploy.mode"));
     }
     // A request without credentials must not remove those that nodes pull with.
     let component = &mut spec.task.component;
@@ -189,7 +190,7 @@ fn resumed(view: &View, service: &Service) -> Option<Change> {
     let is_over = status.state.is_over();
     let update_status = (is_over && view.service_settings(service).has_migrations()).then(|| {
         let message = "update completed".to_owned();
-        UpdateStatus { state: UpdateState::Completed, message, ..status.clone() }
+        status.with(UpdateState::Completed, message)
     });
     let update_status = update_status.or_else(|| lasting_status(view, service, &service.spec));
     #[cfg(feature = "planted-bugs")]
@@ -236,6 +237,7 @@ pub(super) fn requested_rollback(slots: u64) -> UpdateStatus {
         started_at: Time::ZERO,
         completed_at: None,
         message: "manually requested rollback".to_owned(),
+        failed_migration: None,
         slots,
     }
 }

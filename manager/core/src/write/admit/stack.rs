@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
     Compat, ConfigSpec, Error, Id, IdGen, Meta, NetworkSpec, OrderBy, Result, RouteSpec,
-    STACK_LABEL, SecretSpec, Service, ServiceSpec,
+    STACK_LABEL, SecretSpec, Service, ServiceSpec, Subject,
 };
 
 use super::action::{Action, Actions, Verb};
@@ -65,8 +65,8 @@ impl StackRequest {
     /// Adds the passwords from the web UI's form, which its file does not have.
     pub fn keep_logins(&mut self, view: &View) {
         let stored = || view.stack_services(&self.stack);
-        let routes = stored().flat_map(|service| RouteSpec::declared(&service.spec.labels));
-        let protected = Vec::from_iter(routes.filter(|route| route.login().is_some()));
+        let routes = stored().flat_map(|service| &service.spec.options().routes);
+        let protected = Vec::from_iter(routes.filter(|route| route.login().is_some()).cloned());
         for spec in self.services.iter_mut().filter(|_| !protected.is_empty()) {
             let own = stored().find(|old| old.spec.name.eq_ignore_ascii_case(&spec.name));
             RouteSpec::keep_logins(&mut spec.labels, own, &protected);
@@ -156,7 +156,7 @@ pub fn admit_remove_stack(view: &View, stack: &str) -> Result<(Vec<Change>, Vec<
     }
     let refused = |error: Error| {
         let message = format!("failed to remove some resources from stack: {stack}");
-        Error { kind: error.kind, message, hint: Some(format!("{error}; nothing was removed")) }
+        Error::new(error.kind, message).hint(format!("{error}; nothing was removed"))
     };
     let mut secrets: Vec<_> = view.secrets().filter(|o| is_part(&o.meta, &o.spec.labels)).collect();
     secrets.order_by_key(|o| &o.spec.name);
@@ -418,7 +418,8 @@ fn check_external(view: &View, names: &[String]) -> Result<()> {
             "network {name:?} is declared as external, but could not be found. You need to create \
              a swarm-scoped network before the stack is deployed"
         ))
-        .hint("remove `external` to let the stack create the network")),
+        .hint("remove `external` to let the stack create the network")
+        .about(Subject::Network(name.clone()))),
         None => Ok(()),
     }
 }
@@ -426,11 +427,12 @@ fn check_external(view: &View, names: &[String]) -> Result<()> {
 /// Names the rejected stack object in the error.
 pub(super) fn failed(act: &str, kind: &str, name: &str, error: Error) -> Error {
     Error { message: format!("failed to {act} {kind} {name}: {}", error.message), ..error }
+        .about(Subject::Object { kind: kind.to_owned(), name: name.to_owned() })
 }
 
 impl StackRequest {
     /// A warning for each secret whose content the deploy does not use.
-    pub fn replaced_content_warnings(&self, view: &View) -> Vec<String> {
+    pub(crate) fn replaced_content_warnings(&self, view: &View) -> Vec<String> {
         let warning = |spec: &SecretSpec| {
             let (name, kept) = (&spec.name, kept(view, &self.stack, spec).filter(|it| !it.same)?);
             Some(format!(

@@ -144,6 +144,7 @@ mod tests {
                 name: name.into(),
                 role: Role::Admin,
                 stack: None,
+                templates: Vec::new(),
                 proof,
                 expires_at: None,
             };

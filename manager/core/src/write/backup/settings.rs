@@ -169,7 +169,7 @@ pub fn fork(view: &View, set: String) -> Option<Change> {
 }
 
 /// Refuses changes that endanger the credentials, or that choose a volume which is not mounted.
-pub fn admit(view: &View, changes: &[Change]) -> Result<()> {
+pub(crate) fn admit(view: &View, changes: &[Change]) -> Result<()> {
     super::restore::check_writes(view, changes)?;
     let secret = BackupSettings::of(view).and_then(|settings| view.secret(settings.secret?));
     for change in changes {
@@ -197,7 +197,8 @@ pub fn admit(view: &View, changes: &[Change]) -> Result<()> {
 
 /// The warning for a service that chooses volumes while backups are disabled.
 pub fn warnings(view: &View, spec: &ServiceSpec) -> Option<String> {
-    let is_ignored = BackupSettings::of(view).is_none() && !chosen(spec).is_empty();
+    let is_ignored =
+        BackupSettings::of(view).is_none() && !spec.options().backup_volumes.is_empty();
     is_ignored.then(|| {
         format!(
             "the volumes of service {} are not backed up until an administrator runs `skep backup \
@@ -233,17 +234,14 @@ fn uses(spec: &ServiceSpec, secret: Id<Secret>) -> bool {
     spec.task.component.secrets.iter().any(|reference| reference.id == secret)
 }
 
-fn chosen(spec: &ServiceSpec) -> Vec<String> {
-    BackupPlan::chosen_volumes(&spec.labels)
-}
-
 fn check_volumes(spec: &ServiceSpec) -> Result<()> {
     let label = BackupPlan::VOLUMES_LABEL;
-    let Some(unknown) = chosen(spec).into_iter().find(|name| mounted_volume(spec, name).is_none())
+    let Some(unknown) =
+        spec.options().backup_volumes.iter().find(|name| mounted_volume(spec, name).is_none())
     else {
         return Ok(());
     };
     let (service, unknown) = (&spec.name, excerpt(&unknown));
-    Err(Error::invalid(format!("label {label}: service {service} mounts no volume `{unknown}`"))
+    Err(Error::invalid_option(label, format!("service {service} mounts no volume `{unknown}`"))
         .hint("list the names of volumes that the service mounts; bind mounts cannot be backed up"))
 }

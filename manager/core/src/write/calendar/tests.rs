@@ -71,6 +71,7 @@ fn admit_token(swarm: &mut Cluster, name: &str, lifetime: i64) -> Vec<Change> {
         name: name.to_owned(),
         role: Role::Viewer,
         stack: None,
+        templates: Vec::new(),
         proof: Digest([name.as_bytes()[0]; 32]),
         expires_at: Some(plus(date(swarm), lifetime)),
     };

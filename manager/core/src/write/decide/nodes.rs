@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use skep_api::{
     Availability, Bytes, Generic, Id, NanoCpus, Node, NodeState, OrderBy, Service, ServiceSpec,
-    Slot, Task, TaskState, TaskStatus, Time,
+    Slot, Task, TaskCause, TaskError, TaskState, TaskStatus, Time,
 };
 
 use super::SlotKey;
@@ -217,7 +217,9 @@ impl FreeCapacity {
 }
 
 fn status(task: &Task, state: TaskState, (message, err): Words) -> Change {
+    let error = TaskError::new(err, (state == TaskState::Rejected).then_some(TaskCause::Evicted));
     let status =
-        TaskStatus { state, message: message.into(), err: err.to_owned(), ..task.status.clone() };
+        TaskStatus { state, message: message.into(), verdict: None, ..task.status.clone() };
+    let status = status.with_error(error);
     Change::TaskStatus { task: task.id, status }
 }

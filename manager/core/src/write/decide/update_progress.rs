@@ -67,7 +67,7 @@ impl UpdatePolicy {
     pub(super) fn new(view: &View, service: &Service, stated: Option<&UpdateConfig>) -> Self {
         let compat = view.compat();
         let config = stated.cloned().unwrap_or_default();
-        let options = view.service_settings(service).options;
+        let options = service.spec.options();
         let deadline = options.start_deadline;
         let order = service.update_order(stated, compat);
         Self {
@@ -308,7 +308,7 @@ pub(super) fn is_failure(view: &View, task: &Task, policy: &UpdatePolicy) -> boo
         return false;
     }
     // The times of a late report say nothing about how long the task ran.
-    if let Some(verdict) = task.status.verdict() {
+    if let Some(verdict) = task.status.verdict {
         return verdict != Verdict::Confirmed;
     }
     task.status.started_at.is_none_or(|started| {

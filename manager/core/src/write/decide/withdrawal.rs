@@ -42,6 +42,7 @@ pub(crate) fn begun_by_write(view: &View, next: &Service) -> Option<UpdateStatus
         started_at: Time::ZERO,
         completed_at: None,
         message: "update in progress".to_owned(),
+        failed_migration: None,
         slots: 0,
     };
     let begun = Service { update_status: Some(status.clone()), ..next.clone() };
@@ -122,7 +123,7 @@ pub(super) fn next(
 pub(super) fn no_node(view: &View, service: &Service) -> String {
     let mut needs = Vec::from_iter(constraint::of(&service.spec).map(str::to_owned));
     let settings = view.service_settings(service);
-    needs.extend(settings.devices.iter().map(|device| format!("device {}", device.source)));
+    needs.extend(settings.options.devices.iter().map(|device| format!("device {}", device.source)));
     format!("no node matches its placement ({})", needs.join(", "))
 }
 

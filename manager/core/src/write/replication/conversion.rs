@@ -25,12 +25,7 @@ impl AwaitingReplication {
 
 /// The home of a store that is about to be created: the group, or else `fallback`. Fails with
 /// [`ErrorKind::Unavailable`] while the group is starting or electing a leader.
-pub fn first_home(view: &View, name: &StoreName, fallback: Id<Node>) -> Result<Id<Node>> {
-    new_home(view, name, fallback).map(StoreHome::encode)
-}
-
-/// [`first_home`], before its encoding.
-pub(crate) fn new_home(view: &View, name: &StoreName, fallback: Id<Node>) -> Result<StoreHome> {
+pub(crate) fn first_home(view: &View, name: &StoreName, fallback: Id<Node>) -> Result<StoreHome> {
     if !is_replicated_when_new(view, name) {
         return Ok(StoreHome::Node(fallback));
     }
@@ -68,11 +63,6 @@ pub fn replicate_later(
     (belongs && declared(view, name).is_none()).then(|| AwaitingReplication::mark(view, name))
 }
 
-/// [`due_conversions`], with the homes encoded.
-pub fn conversions(view: &View) -> Vec<(StoreName, Id<Node>)> {
-    due_conversions(view).into_iter().map(|(name, home)| (name, home.encode())).collect()
-}
-
 /// The stores that can be converted now, each with its new home.
 pub fn due_conversions(view: &View) -> Vec<(StoreName, StoreHome)> {
     let Ok(leader) = job_node(view, StoreHome::Group) else { return Vec::new() };
@@ -80,7 +70,7 @@ pub fn due_conversions(view: &View) -> Vec<(StoreName, StoreHome)> {
     let outward = declaring(view, Some(false)).into_iter().map(|name| (name, Wanted::Single));
     let due = |(name, wanted): (StoreName, Wanted)| {
         let record = name.record(view)?;
-        let home = wanted.destination(record.home(), leader)?;
+        let home = wanted.destination(record.home, leader)?;
         let is_due = match home {
             StoreHome::Group => obstacle(view, &name, record).is_none(),
             StoreHome::Node(_) => declared(view, &name) == Some(false),
@@ -98,7 +88,7 @@ pub(super) fn obstacle(view: &View, name: &StoreName, record: StoreRecord) -> Op
     } else if !is_complete(view) {
         let error = check_nodes(view).err().or_else(|| group_outage(view));
         Some(error.map_or("the group is still adding its members".to_owned(), |e| e.message))
-    } else if !is_connected(view, record.home) {
+    } else if !record.home.node().is_some_and(|node| is_connected(view, node)) {
         Some("its home node is not available".to_owned())
     } else {
         None
@@ -138,8 +128,9 @@ pub(super) fn is_replicated_when_new(view: &View, name: &StoreName) -> bool {
 
 /// What the store's services declare. `true` wins, so that no service weakens another's store.
 pub(super) fn declared(view: &View, name: &StoreName) -> Option<bool> {
-    let of =
-        |service: &Service| view.service_settings(service).stores.get(name.label())?.replicated;
+    let of = |service: &Service| {
+        view.service_settings(service).options.stores.get(name.label())?.replicated
+    };
     name.services(view).filter_map(of).max()
 }
 
@@ -148,7 +139,8 @@ fn declaring(view: &View, replicated: Option<bool>) -> Vec<StoreName> {
     let mut names = BTreeSet::new();
     for service in view.services() {
         let settings = view.service_settings(service);
-        let labels = settings.stores.iter().filter(|(_, spec)| spec.replicated == replicated);
+        let labels =
+            settings.options.stores.iter().filter(|(_, spec)| spec.replicated == replicated);
         names.extend(labels.map(|(label, _)| StoreName::of(view, service, label)));
     }
     names.into_iter().collect()

@@ -28,7 +28,7 @@ use skep_api::{
 
 pub use self::copies::begin_store_survey;
 pub use self::lifecycle::{Retirement, sole_data_warnings};
-pub use self::per_node::admit_store_scopes;
+pub(crate) use self::per_node::admit_store_scopes;
 pub use self::plan::StorePlan;
 pub use self::report::{HeldStore, ReportOutcome, StoreReport};
 use crate::query::needs::Resource;
@@ -168,7 +168,7 @@ impl StoreName {
     /// Refuses a store whose key-value data is in Redis, where only its tasks can reach it.
     pub fn check_keys_are_held(&self, view: &View) -> Result<()> {
         let server =
-            |of: &Service| view.service_settings(of).stores.get(&self.label)?.redis.clone();
+            |of: &Service| view.service_settings(of).options.stores.get(&self.label)?.redis.clone();
         let Some(server) = self.services(view).find_map(server) else { return Ok(()) };
         let message = format!("store {self} has its keys on the Redis server {}", server.host);
         Err(refused(message)
@@ -193,7 +193,7 @@ impl StoreName {
             None => self.owner.strip_prefix(LONE) == Some(lone_name(&service.spec)),
         };
         let may_open = |settings: &&ServiceSettings| {
-            stores::may_open(&settings.stores, &self.label, self.node.is_some())
+            stores::may_open(&settings.options.stores, &self.label, self.node.is_some())
         };
         let earlier = || {
             let live = crate::query::live::live_versions(view, service).into_iter();
@@ -205,7 +205,8 @@ impl StoreName {
 
     /// The largest size that a service declares, or the default.
     pub fn size_bytes(&self, view: &View) -> u64 {
-        let size = |of: &Service| self.settings_in(view, of)?.stores.get(&self.label)?.size_bytes;
+        let size =
+            |of: &Service| self.settings_in(view, of)?.options.stores.get(&self.label)?.size_bytes;
         view.services().filter_map(size).max().unwrap_or(StoreSpec::SIZE_DEFAULT.0)
     }
 
@@ -218,7 +219,7 @@ impl StoreName {
     ) -> Result<Change> {
         if record.is_replicated() {
             replication::admit_group_home(view, self)?;
-        } else if view.is_home_removed(record.home()) {
+        } else if view.is_home_removed(record.home) {
             return Err(refused(format!("node {} is not in the swarm", record.home))
                 .hint("choose a node that `skep node ls` shows"));
         }
@@ -237,12 +238,12 @@ impl StoreName {
             let hint = format!("each node has its own: write `{self}@NODE`, or use another name");
             self.check_shared_use(view).map_err(|error| error.hint(hint))?;
         }
-        if self.node.is_some_and(|node| node != record.home) {
+        if self.node.is_some_and(|node| record.home != node) {
             return Err(refused(format!("store {} stays on its node", self.display(view)))
                 .hint("leave out `--node`, or put the other node's name after the `@`"));
         }
         if let (Some(tenant), Some(home)) =
-            (view.tenant_of_stack(self.stack()), view.home_node(record.home()))
+            (view.tenant_of_stack(self.stack()), view.home_node(record.home))
             && !allows_node(tenant, home)
         {
             let (tenant, home) = (&tenant.name, &home.description.hostname);
@@ -314,9 +315,11 @@ pub(crate) fn has_secret_at(spec: &ServiceSpec, file: &str) -> bool {
 
 /// Refuses a store whose password is not one of the service's secrets.
 pub(crate) fn check_passwords(spec: &ServiceSpec) -> Result<()> {
-    for (label, store) in StoreSpec::declared(&spec.labels) {
-        let Some(file) = store.redis.and_then(|server| server.password_file) else { continue };
-        if !has_secret_at(spec, &file) {
+    for (label, store) in &spec.options().stores {
+        let Some(file) = store.redis.as_ref().and_then(|it| it.password_file.as_ref()) else {
+            continue;
+        };
+        if !has_secret_at(spec, file) {
             let message = format!("store `{label}`: the service has no secret at {file:?}");
             return Err(Error::invalid(message)
                 .hint("add the secret to the service, and set its target as `password_secret`"));
@@ -339,7 +342,7 @@ pub(crate) fn assignments(view: &View, node: Id<Node>) -> Vec<AssignmentItem> {
     }
     let locations = table.locations.values().flat_map(BTreeMap::values);
     let homes: BTreeSet<_> =
-        locations.filter_map(|location| location.record.home().node()).chain(members).collect();
+        locations.filter_map(|location| location.record.home.node()).chain(members).collect();
     let mut items = places(view, homes.into_iter().filter(|home| *home != node));
     items.push(AssignmentItem::Stores(Arc::new(table)));
     items
@@ -352,7 +355,7 @@ fn table(view: &View, home: StoreHome) -> StoreTable {
         return table;
     }
     let replicas = match home {
-        _ if stores.iter().any(|(_, record)| record.home() == home) => {
+        _ if stores.iter().any(|(_, record)| record.home == home) => {
             replicas(view, view.tasks().chain(&crate::write::standby::tasks(view)))
         }
         StoreHome::Node(node) => {
@@ -363,12 +366,12 @@ fn table(view: &View, home: StoreHome) -> StoreTable {
     for (name, record) in stores {
         let replicas = replicas.get(&name.owner).map_or(&[][..], Vec::as_slice);
         for (service, _) in replicas.iter().filter(|(_, at)| StoreHome::Node(*at) == home) {
-            let home = view.home_node(record.home()).map(|home| home.description.hostname.clone());
+            let home = view.home_node(record.home).map(|home| home.description.hostname.clone());
             let home_name = home.unwrap_or_else(|| format!("{} (removed)", record.home));
             let locations = table.locations.entry(*service).or_default();
             locations.insert(name.label.clone(), StoreLocation { record, home_name });
         }
-        if record.home() == home {
+        if record.home == home {
             let clients = replicas.iter().map(|(_, at)| *at).collect();
             let size_bytes = name.size_bytes(view);
             let tenant = view.tenant_of_stack(name.stack()).map(|tenant| tenant.grant());
@@ -432,7 +435,7 @@ pub(crate) fn homes_serving(
 }
 
 fn opens(settings: &ServiceSettings, label: &str) -> bool {
-    label == StoreSpec::DEFAULT || settings.stores.contains_key(label)
+    label == StoreSpec::DEFAULT || settings.options.stores.contains_key(label)
 }
 
 fn stack<'a>(service: &'a Service, settings: &'a ServiceSettings) -> Option<&'a str> {
@@ -478,7 +481,7 @@ mod tests {
         assert_eq!(name(n2, lone.id, "default").unwrap(), "service:shop/default");
         assert_eq!([name(n2, web.id, "default"), name(n1, web.id, "other")], [None, None]);
 
-        let record = StoreRecord { id: Id::from_u128(1), home: n2 };
+        let record = StoreRecord { id: Id::from_u128(1), home: n2.into() };
         swarm.apply(vec![view.put_record("shop/default", "shop", &record)]);
         for script in ["wait 1", "rm shop_web"] {
             swarm.run(script);

@@ -23,7 +23,6 @@ use skep_api::{Id, Mode, Network, Node, Service, Task};
 use crate::query::live::retaining;
 use crate::query::nodes::is_meant_for;
 use crate::query::owned_slot::{last_established, stays};
-use crate::state::labels::is_local;
 use crate::state::{Difference, Recompute, Standby, View, networks};
 use crate::write::stores::{self, StoreName};
 
@@ -54,7 +53,7 @@ impl Stale {
         };
         for service in services.iter().flatten().flatten() {
             stale.networks.extend(networks(&service.spec));
-            stale.all_nodes |= is_local(&service.spec);
+            stale.all_nodes |= service.spec.options().is_local;
             if stale.services.insert(service.id) {
                 view.tasks_of(service.id).for_each(|task| stale.add(task));
             }
@@ -90,7 +89,7 @@ impl Stale {
             return stale;
         }
         let homes: BTreeSet<_> =
-            StoreName::all_shared(view).map(|(_, record)| record.home).collect();
+            StoreName::all_shared(view).filter_map(|(_, record)| record.home.node()).collect();
         let members: BTreeSet<_> = crate::write::replication::members(view).collect();
         for node in nodes.iter().filter_map(|[old, new]| old.or(*new)) {
             stale.nodes.insert(node.id);
@@ -107,7 +106,8 @@ impl Stale {
         let Difference { before, nodes, .. } = difference;
         for (_, task) in view.held() {
             let may_be_gated = view.service(task.service).is_some_and(|service| {
-                stays(view, service) && !view.service_settings(service).depends_on.is_empty()
+                stays(view, service)
+                    && !view.service_settings(service).options.depends_on.is_empty()
             });
             if may_be_gated && last_established(view, task.service, task.slot).is_some() {
                 self.nodes.extend(task.node);
@@ -198,7 +198,7 @@ mod tests {
         let job = view.service_named("job").unwrap().id;
         // Every node is the home of a store, but the job can open none of them.
         for node in view.nodes() {
-            let record = StoreRecord { id: swarm.ids.next(), home: node.id };
+            let record = StoreRecord { id: swarm.ids.next(), home: node.id.into() };
             let name = format!("service:web/{}", node.description.hostname);
             swarm.apply(vec![view.put_record(&name, "", &record)]);
         }
@@ -223,7 +223,7 @@ mod tests {
         let mut swarm = cluster("node n1");
         let empty = swarm.view();
         let home = empty.find_node("n1").unwrap().id;
-        let store = StoreRecord { id: Id::from_u128(1), home };
+        let store = StoreRecord { id: Id::from_u128(1), home: skep_api::StoreHome::Node(home) };
         // Everything, the swarm's part, and each node's own part.
         for (put, expected) in [
             (empty.put_record("swarm", "", &SwarmSettings::default()), [true, false, true]),

@@ -54,8 +54,8 @@ fn the_mount_needs_the_option_and_becomes_a_variable() {
 }
 
 #[test]
-fn tasks_run_only_on_managers_of_this_release() {
-    let view = swarm(&format!("node released manager\nsvc web replicas=3 {VIEWER}\nrun")).view();
+fn tasks_run_only_on_managers() {
+    let view = swarm(&format!("svc web replicas=3 {VIEWER}\nrun")).view();
     let running = view.tasks().filter(|task| task.status.state == TaskState::Running);
     let manager = view.nodes().find(|node| node.description.hostname == "m").map(|node| node.id);
     assert_eq!(Vec::from_iter(running.map(|task| task.node)), [manager; 3]);
@@ -107,7 +107,14 @@ fn a_stack_has_either_the_option_or_a_writer_of_its_own() {
         ("shop", Role::Operator, Digest([3; 32]), true),
     ] {
         let (view, name) = (swarm.view(), stack.to_owned());
-        let spec = AccessSpec { stack: Some(name.clone()), name, role, proof, expires_at: None };
+        let spec = AccessSpec {
+            stack: Some(name.clone()),
+            name,
+            role,
+            templates: Vec::new(),
+            proof,
+            expires_at: None,
+        };
         let changes = admit_create_access(&view, spec, swarm.now, &mut swarm.ids).unwrap().changes;
         let result = admit_docker_api(&view, Role::Admin, &changes).map(|()| swarm.apply(changes));
         assert_eq!(result.is_ok(), expected, "{stack}, {role}");

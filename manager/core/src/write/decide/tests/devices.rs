@@ -1,9 +1,9 @@
 //! Serial ports: one task has each, and its slot keeps it.
 
-use skep_api::{ErrorKind, TaskCause, TaskState};
+use skep_api::{TaskCause, TaskState};
 
 use crate::tests::{Cluster, cluster, service_spec};
-use crate::{Change, Object, admit_create_service, device_warnings};
+use crate::{Change, Object, device_warnings};
 
 const PORT: &str = "label=skep.devices:/a";
 
@@ -15,8 +15,8 @@ fn swarm(script: &str) -> Cluster {
         swarm.run(line);
         if let Some(name) = line.strip_prefix("node ").filter(|_| !ports.is_empty()) {
             let mut node = swarm.view().find_node(name).unwrap().clone();
-            let ports = ports.split(',').map(|port| port.split('|').collect());
-            node.description.offer_serial_ports(&Vec::from_iter(ports));
+            let ports = ports.split(',').map(|port| port.split('|').map(str::to_owned).collect());
+            node.description.devices = ports.collect();
             swarm.apply(vec![Change::Update(Object::Node(node))]);
         }
     }
@@ -70,7 +70,7 @@ fn a_task_that_waits_for_a_bus_device_names_no_serial_port() {
         let waits =
             "second no suitable node (insufficient resources on 1 node; device already in use)";
         assert_eq!(wanted(&swarm), ["first n1", waits]);
-        assert!(swarm.view().tasks().any(|it| it.status.cause() == Some(TaskCause::Occupied)));
+        assert!(swarm.view().tasks().any(|it| it.status.cause == Some(TaskCause::Occupied)));
     }
 }
 
@@ -139,11 +139,8 @@ fn a_global_service_runs_where_the_port_is_and_a_wrong_path_stops_one_node() {
 }
 
 #[test]
-fn a_request_needs_the_feature_level_and_is_warned_about_what_cannot_apply() {
+fn a_request_is_warned_about_what_cannot_apply() {
     let spec = service_spec("meter", &[PORT, "update.order=start-first"]);
-    let mut old = cluster("node n1");
-    let refused = admit_create_service(&old.view(), spec.clone(), &mut old.ids).err();
-    assert_eq!(refused.map(|error| error.kind), Some(ErrorKind::FailedPrecondition));
     let warnings = device_warnings(&swarm("node n1").view(), &spec);
     assert!(warnings[0].contains("no node offers /a") && warnings[1].contains("`start-first`"));
     assert!(

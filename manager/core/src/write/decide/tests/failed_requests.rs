@@ -28,8 +28,7 @@ impl Staged {
         swarm.run(&format!("svc web replicas=4 {settings}\nrun"));
         swarm.run("update web image=web:2\nrun");
         let mut web = swarm.view().service_named("web").unwrap().clone();
-        web.workload =
-            Some(Workload { kind: WorkloadKind::Http, platform: String::new(), needs: Vec::new() });
+        web.workload = Some(Workload::new(WorkloadKind::Http, ""));
         swarm.apply(vec![Change::Update(Object::Service(web))]);
         Self { swarm, tally: RequestTally::default(), unanswered: 0 }
     }
