@@ -8,8 +8,8 @@ use skep_api::{
     Access, AccessSpec, Caller, Digest, DockerApi, Error, ErrorCode, ErrorKind, NodeRole, Peer,
     Result, Role, Time,
 };
-use skep_manager_core::View;
 use skep_manager_core::hosting::Visitor;
+use skep_manager_core::{FEATURE_LEVEL, View};
 
 /// The callers that may use a service or method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -230,7 +230,11 @@ pub(crate) fn authorize(view: &View, now: Time, caller: Caller, path: &str) -> R
     if let Caller::Node(peer) = caller {
         expect_member(view, peer)?;
     }
-    skep_wire::check_protocol(path)?;
+    skep_wire::check_protocol(path).map_err(|refusal| match view.level() < FEATURE_LEVEL {
+        // The earlier release may still lead, and only this kind sends its nodes to another manager.
+        true => Error { kind: ErrorKind::Unavailable, ..refusal },
+        false => refusal,
+    })?;
     let rule = RULES.iter().find(|rule| path.starts_with(rule.path));
     let Some(rule) = rule else {
         return Err(denied(format!("unknown method {path}")).with_code(ErrorCode::UnknownMethod));

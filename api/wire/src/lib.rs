@@ -46,7 +46,7 @@ pub use log_source::LogSource;
 pub use needs::dependents;
 pub use node_job::Job;
 pub use packed::{SharedItem, Unpacker};
-pub use protocol::{check_protocol, earlier_daemon};
+pub use protocol::{PROTOCOL, check_protocol, earlier_caller, earlier_daemon};
 pub use request_limits::{RequestSchema, path_of};
 pub use secrecy::{SecretOpener, SecretSealer};
 pub use serve::Handling;

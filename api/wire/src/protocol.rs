@@ -8,7 +8,8 @@ use tonic::Status;
 
 /// The header of an error from a daemon of this protocol.
 pub(crate) const HEADER: &str = "skep-protocol";
-pub(crate) const NUMBER: &str = "2";
+/// The number of this protocol.
+pub const PROTOCOL: u32 = 2;
 
 /// What remains of the first protocol.
 const UPGRADE_CALLS: [&str; 5] =
@@ -19,15 +20,19 @@ const UPGRADE_CALLS: [&str; 5] =
 pub fn check_protocol(path: &str) -> Result<()> {
     match path.strip_prefix("/skep.v1.") {
         Some(call) if !UPGRADE_CALLS.iter().any(|kept| call.starts_with(kept)) => {
-            let version = env!("CARGO_PKG_VERSION");
-            let message = format!(
-                "this client or node is Skep 0.7.0 or earlier, and cannot talk to Skep {version}"
-            );
-            Err(Error::new(ErrorKind::FailedPrecondition, message)
-                .hint(format!("install Skep {version}, and on a node run `skep daemon restart`")))
+            Err(earlier_caller())
         }
         _ => Ok(()),
     }
+}
+
+/// The refusal of a client or node of an earlier protocol.
+pub fn earlier_caller() -> Error {
+    let version = env!("CARGO_PKG_VERSION");
+    let message =
+        format!("this client or node is Skep 0.7.0 or earlier, and cannot talk to Skep {version}");
+    Error::new(ErrorKind::FailedPrecondition, message)
+        .hint(format!("install Skep {version}, and on a node run `skep daemon restart`"))
 }
 
 /// Explains an error with which a daemon of an earlier protocol has refused a call.

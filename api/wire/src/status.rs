@@ -12,6 +12,8 @@ use crate::{pb, protocol};
 
 /// Carries an error's hint; `-bin`, so that any text may be in it.
 const HINT: &str = "skep-hint-bin";
+/// Carries `ErrorDetails`. The standard header is for `google.rpc.Status` alone.
+const DETAILS: &str = "skep-details-bin";
 /// Carries the name of an error's code, or `other`.
 pub(crate) const CODE: &str = "skep-code";
 
@@ -27,7 +29,7 @@ const _: () = assert!(3 * MESSAGE_TEXT_BYTES_MAX + HINT_BYTES_MAX / 3 * 4 + 1024
 /// The status that carries an error. A text beyond the limits is cut.
 pub fn to_status(error: &Error) -> Status {
     let mut metadata = MetadataMap::new();
-    metadata.insert(protocol::HEADER, MetadataValue::from_static(protocol::NUMBER));
+    metadata.insert(protocol::HEADER, MetadataValue::from(protocol::PROTOCOL));
     metadata.insert(CODE, MetadataValue::from_static(error.code.map_or("other", ErrorCode::name)));
     if let Some(hint) = &error.hint {
         let hint = cut(hint, HINT_BYTES_MAX);
@@ -40,14 +42,18 @@ pub fn to_status(error: &Error) -> Status {
         details.clear();
     }
     let message = cut(&error.message, MESSAGE_TEXT_BYTES_MAX - details.len());
-    Status::with_details_and_metadata(code(error.kind), message, details.into(), metadata)
+    if !details.is_empty() {
+        metadata.insert_bin(DETAILS, BinaryMetadataValue::from_bytes(&details));
+    }
+    Status::with_metadata(code(error.kind), message, metadata)
 }
 
 /// The error that a status carries, also if it comes from tonic itself.
 pub fn from_status(status: &Status) -> Error {
-    let hint = status.metadata().get_bin(HINT).and_then(|value| value.to_bytes().ok());
+    let header = |name| status.metadata().get_bin(name).and_then(|value| value.to_bytes().ok());
+    let hint = header(HINT);
     // The error is worth showing without them.
-    let details = pb::ErrorDetails::decode(status.details()).unwrap_or_default();
+    let details = pb::ErrorDetails::decode(header(DETAILS).unwrap_or_default()).unwrap_or_default();
     Error {
         kind: kind(status.code()),
         message: status.message().to_owned(),

@@ -101,6 +101,20 @@ fn each_method_admits_exactly_its_callers() {
 }
 
 #[test]
+fn an_earlier_worker_tries_other_managers_until_this_release_leads() {
+    let refusal = |view: &View, id| {
+        let worker = node(id, NodeRole::Worker, CLUSTER);
+        authorize(view, NOW, worker, "/skep.v1.Dispatcher/Session").unwrap_err()
+    };
+    for (level, kind) in [(10, ErrorKind::Unavailable), (11, ErrorKind::FailedPrecondition)] {
+        let mut store = Store::new();
+        store.apply(1, &Entry { time: NOW, changes: vec![Change::Level(level)] }).unwrap();
+        assert_eq!(refusal(&store.view(), 12).kind, kind);
+    }
+    assert_eq!(refusal(&view(), REMOVED).code, Some(ErrorCode::NodeRemoved));
+}
+
+#[test]
 fn the_role_table_lists_only_existing_methods() {
     let calls: Vec<_> = calls().iter().map(|(s, m)| path_of(s, m)).collect();
     for (_, _, service, methods) in USER_METHODS {

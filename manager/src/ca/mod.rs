@@ -73,6 +73,9 @@ impl Ca {
                 let view = self.0.group.reader().view();
                 (may_renew(&view, peer)?, view)
             }
+            Some(Caller::Stranger) if request.get_ref().protocol < skep_wire::PROTOCOL => {
+                return Err(skep_wire::earlier_caller());
+            }
             Some(Caller::Stranger) => {
                 let node = self.join(request).await?;
                 // Take the view after the join, so that it includes the node.

@@ -54,7 +54,12 @@ impl World {
         csr: Vec<u8>,
     ) -> std::result::Result<pb::IssueResponse, tonic::Status> {
         let token = token.to_owned();
-        let mut request = Request::new(pb::IssueRequest { csr, token, availability: 2 });
+        let mut request = Request::new(pb::IssueRequest {
+            csr,
+            token,
+            availability: 2,
+            protocol: skep_wire::PROTOCOL,
+        });
         request.extensions_mut().insert(caller);
         self.ca.issue(request).await.map(tonic::Response::into_inner)
     }

@@ -3,6 +3,8 @@
 //! Their keys stay. The key of a revision's spec may then differ from the digest of its content,
 //! and a deploy finds the spec by its content, so each revision keeps its ID.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
+use prost::Message;
 use serde_json::{Value, json};
 use skep_wire::pb;
 
@@ -21,6 +23,7 @@ pub(super) fn record(config: &mut pb::ConfigSpec) {
         Some("retained-connectivity") => {
             |it| elements(it, "/entries").for_each(|entry| ports(entry, "/ports"))
         }
+        Some("pruned-service") => pruned_service,
         _ => return,
     };
     let Ok(stored) = serde_json::from_slice::<Value>(&config.data) else { return };
@@ -28,6 +31,15 @@ pub(super) fn record(config: &mut pb::ConfigSpec) {
     convert(&mut converted);
     if converted != stored {
         config.data = converted.to_string().into_bytes();
+    }
+}
+
+/// Its service is a protobuf message in Base64.
+fn pruned_service(json: &mut Value) {
+    let bytes = json["service"].as_str().and_then(|text| BASE64_STANDARD.decode(text).ok());
+    if let Some(mut service) = bytes.and_then(|it| pb::Service::decode(it.as_slice()).ok()) {
+        super::service(&mut service);
+        json["service"] = BASE64_STANDARD.encode(service.encode_to_vec()).into();
     }
 }
 

@@ -1,5 +1,7 @@
 //! The old forms here are those of released versions. Add rows, but do not edit them.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
+use prost::Message;
 use serde_json::{Value, json};
 use skep_api::{
     Cluster, ClusterSpec, Id, IdGen, Meta, Node, NodeCondition, NodeDescription, PortConfig,
@@ -193,6 +195,20 @@ fn records_get_the_fields_of_their_ports_and_workloads() {
         let read = migrated(pb::ConfigSpec { name, data, ..Default::default() }, records::record);
         assert_eq!(serde_json::from_slice::<Value>(&read.data).unwrap(), new, "{}", read.name);
     }
+}
+
+#[test]
+fn a_pruned_service_keeps_the_address_of_its_port() {
+    let record = |name: &str, host_ip: Option<String>| {
+        let port = pb::PortConfig { name: name.to_owned(), host_ip, ..Default::default() };
+        let endpoint = Some(pb::EndpointSpec { ports: vec![port], ..Default::default() });
+        let spec = Some(pb::ServiceSpec { endpoint, ..Default::default() });
+        let service = pb::Service { spec, ..Default::default() }.encode_to_vec();
+        let json = json!({"stack": "s", "service": BASE64_STANDARD.encode(service)});
+        let (name, data) = ("pruned-service/a".to_owned(), json.to_string().into_bytes());
+        pb::ConfigSpec { name, data, ..Default::default() }
+    };
+    assert_eq!(migrated(record("@::1", None), records::record), record("", Some("::1".into())));
 }
 
 /// The changes of a deploy of one service with this port and workload, and of its revision.

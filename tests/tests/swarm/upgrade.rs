@@ -44,6 +44,9 @@ fn a_released_swarm_is_upgraded_by_the_changelogs_steps_under_load() -> Result<(
     let latest = u64::from(skep_api::membership::FEATURE_LEVEL);
     wait_for("the latest feature level", || feature_level(&swarm), |level| *level == latest)?;
     check_refusals(&swarm)?;
+    swarm.add_with("late", Setup { binary: Some(old_binary()?), ..Setup::default() })?;
+    let joined = swarm.join("late", "worker", "m1")?;
+    ensure!(joined.code != 0 && joined.stderr.contains("0.7.0 or earlier"), "{joined:?}");
     check_held_worker(&swarm)?;
     ensure!(task(&swarm, "w1")? == before["w1"], "the held worker's task has stopped");
 
@@ -61,7 +64,7 @@ fn a_released_swarm_is_upgraded_by_the_changelogs_steps_under_load() -> Result<(
 
 /// Three managers, a worker, and a device that is offline. Each runs a task of `web`.
 fn released_swarm() -> Result<Swarm> {
-    let old = PathBuf::from(std::env::var_os("SKEP_OLD_BIN").context("SKEP_OLD_BIN is not set")?);
+    let old = old_binary()?;
     let setup = |binary| Setup { binary: Some(binary), ..Setup::default() };
     let init = ["--snapshot-interval=20"];
     let mut swarm = Swarm::form_with(NODES.len(), 1, &setup(old.clone()), &init)?;
@@ -157,14 +160,13 @@ fn upgrade_offline_device(swarm: &mut Swarm) -> Result<()> {
     };
     wait_for("the cached task", page, |page| page.contains("Hello from"))?;
     swarm.network().plug(DEVICE)?;
-    swarm.wait_settled("m1").map(drop)
+    swarm.wait_seen("m1", DEVICE, "ready", |seen| seen.state == "ready").map(drop)
 }
 
 #[test]
 #[ignore = "needs the released binary: cargo xtask soak upgrade"]
 fn a_paused_roll_out_keeps_its_password_through_an_upgrade_and_rolls_back() -> Result<()> {
-    let old = std::env::var_os("SKEP_OLD_BIN").context("SKEP_OLD_BIN is not set")?;
-    let setup = Setup { binary: Some(old.into()), ..Setup::default() };
+    let setup = Setup { binary: Some(old_binary()?), ..Setup::default() };
     let mut swarm = Swarm::form_with(NODES.len(), 0, &setup, &[])?;
     let deploy = |swarm: &Swarm, image: &str, route: &str| {
         let file = format!(
@@ -212,8 +214,7 @@ fn a_paused_roll_out_keeps_its_password_through_an_upgrade_and_rolls_back() -> R
 #[test]
 #[ignore = "needs the released binary: cargo xtask soak upgrade"]
 fn a_moved_volume_a_stale_copy_and_an_offline_device_keep_their_roles() -> Result<()> {
-    let old = std::env::var_os("SKEP_OLD_BIN").context("SKEP_OLD_BIN is not set")?;
-    let setup = Setup { binary: Some(old.into()), ..Setup::default() };
+    let setup = Setup { binary: Some(old_binary()?), ..Setup::default() };
     let mut swarm = Swarm::form_with(1, 2, &setup, &[])?;
     let run = |swarm: &Swarm, line: &str| skep(swarm, "m1", line);
     let count = |swarm: &Swarm, port| -> Result<u64> {
@@ -273,6 +274,10 @@ fn a_moved_volume_a_stale_copy_and_an_offline_device_keep_their_roles() -> Resul
     run(&swarm, "volume move moved w2")?;
     assert_eq!(count(&swarm, 8080)?, 4);
     Ok(())
+}
+
+fn old_binary() -> Result<PathBuf> {
+    Ok(std::env::var_os("SKEP_OLD_BIN").context("SKEP_OLD_BIN is not set")?.into())
 }
 
 /// Waits for no other node, because one may be offline.

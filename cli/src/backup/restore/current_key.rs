@@ -23,7 +23,8 @@ pub(super) async fn find(
     source: &Source,
     given: &Path,
 ) -> CliResult<Option<PathBuf>> {
-    let recipient = super::status(client, "").await?.recipient;
+    let status = client.backups().get_restore(pb::GetRestoreRequest::default()).await;
+    let recipient = crate::queries::empty_if_denied(status)?.recipient;
     if recipient.is_empty() {
         // The leader names its key only to an administrator.
         let status =

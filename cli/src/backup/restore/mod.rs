@@ -32,7 +32,6 @@ use crate::error::{CliError, CliResult};
 use crate::objects::print_actions;
 use crate::output_file::OutputFile;
 use crate::progress::{self, After};
-use crate::queries::empty_if_denied;
 use crate::transfer::blocking;
 use crate::{out, system};
 
@@ -168,7 +167,8 @@ async fn restore_stack(client: &Client, args: &RestoreStack) -> CliResult<()> {
     let (flags, prefix) = (&args.flags, format!("{}/", args.name));
     let replaces = flags.to.is_some() && !args.keep_data;
     let is_replaced = |store: &pb::StoreInfo| replaces && store.name.starts_with(&prefix);
-    let status = status(client, &args.name).await?;
+    let request = pb::GetRestoreRequest { stack: args.name.clone(), attempt: 0 };
+    let status = client.backups().get_restore(request).await?.into_inner();
     let repeated = status.to_ns.filter(|_| flags.to.as_ref() == Some(&status.to));
     let (source, at) = match repeated.map(Time::from_nanos) {
         Some(at) => {
@@ -242,11 +242,4 @@ fn approve(steps: &[&Step], flags: &RestoreFlags) -> CliResult<bool> {
     }
     Err(CliError::new("the restore replaces existing data and was not confirmed")
         .hint("nothing was changed; add `--force` to replace it"))
-}
-
-/// The unfinished restore of `stack`, if any. Only an administrator sees it.
-async fn status(client: &Client, stack: &str) -> CliResult<pb::RestoreStatus> {
-    let mut request = pb::GetRestoreRequest::default();
-    stack.clone_into(&mut request.stack);
-    empty_if_denied(client.backups().get_restore(request).await)
 }

@@ -99,6 +99,7 @@ pub(crate) async fn request_certificate(
     let mut request = tonic::Request::new(pb::IssueRequest {
         csr: key.request()?,
         token: token.reveal(),
+        protocol: skep_wire::PROTOCOL,
         availability: pb::Availability::from(availability).into(),
     });
     let hostname = MetadataValue::from_bytes(hostname.as_bytes());

@@ -162,6 +162,7 @@ impl Swarm {
             csr: key.request().expect("a request"),
             token: self.token(role).await.reveal(),
             availability: 0,
+            protocol: skep_wire::PROTOCOL,
         };
         let answer = CaClient::new(self.ca(Caller::Stranger)).issue(request).await;
         (key, answer.expect("issued").into_inner())

@@ -75,7 +75,8 @@ impl Fleet {
         let key = rcgen::KeyPair::generate()?;
         let csr = rcgen::CertificateParams::default().serialize_request(&key)?.der().to_vec();
         let token = self.query("swarm join-token -q worker")?;
-        let request = pb::IssueRequest { csr, token, ..Default::default() };
+        let request =
+            pb::IssueRequest { csr, token, availability: 0, protocol: skep_wire::PROTOCOL };
         let (anonymous, mut open) = (Arc::new(tls.clone().with_no_client_auth()), None);
         for index in (self.agents.len()..).take(count) {
             let mut issue = async || {
