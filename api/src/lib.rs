@@ -146,6 +146,8 @@ pub const VOLUME_SIZE_LABEL: &str = "skep.size";
 pub const VOLUME_NOCOPY_LABEL: &str = "skep.nocopy";
 /// The label of a config or secret whose content is a template. Its only value is `golang`.
 pub const TEMPLATE_DRIVER_LABEL: &str = "skep.template_driver";
+/// The label of a later version of a secret or config: the name of its first version.
+pub const VERSION_OF_LABEL: &str = "skep.version_of";
 /// The label that holds, as JSON, the fields of Docker's API that have no effect but are read back.
 /// It is hidden from users. It lacks the `skep.` prefix because managers refuse unknown options.
 pub const DOCKER_FIELDS_LABEL: &str = "io.skep.docker-fields";

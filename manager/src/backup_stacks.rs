@@ -85,7 +85,7 @@ fn newest<'a>(
     all.order_by_key(|(meta, ..)| meta.created_at);
     let mut newest = BTreeMap::new();
     for (_, name, labels) in all {
-        newest.insert(labels.get("skep.version_of").unwrap_or(name), name);
+        newest.insert(labels.get(skep_api::VERSION_OF_LABEL).unwrap_or(name), name);
     }
     newest.into_values().collect()
 }

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Digest, Error, Reference, Result, ServiceOptions, ServiceSpec, excerpt};
+use crate::{Digest, Error, Reference, Result, ServiceSpec, excerpt};
 
 /// How many parts one option may list. Each is instantiated for a request.
 const LISTED_MAX: usize = 16;
@@ -69,6 +69,10 @@ impl ComposedPart {
         list.split(',').map(str::trim).filter(|entry| !entry.is_empty())
     }
 
+    pub(crate) fn names(list: &str) -> Vec<String> {
+        Self::entries(list).map(Self::name_of).collect()
+    }
+
     pub fn check_list(list: &str) -> Result<()> {
         let is_image = |it: &str| Reference::parse(it).is_some() && !it.ends_with(".wasm");
         if let Some(bad) = Self::entries(list).find(|it| !Self::is_path(it) && !is_image(it)) {
@@ -85,11 +89,10 @@ impl ComposedPart {
 
     /// The parts that the options of `spec` ask for.
     pub fn declared(spec: &ServiceSpec) -> Vec<(PartRole, String)> {
-        let listed = PartRole::OPTIONS.into_iter().flat_map(|(role, option)| {
-            let list = spec.labels.get(&format!("{}{option}", ServiceOptions::PREFIX));
-            Self::entries(list.map_or("", String::as_str)).map(move |it| (role, Self::name_of(it)))
-        });
-        listed.collect()
+        let options = spec.options();
+        let libraries = options.libraries.iter().map(|it| (PartRole::Library, it.clone()));
+        let middleware = options.middleware.iter().map(|it| (PartRole::Middleware, it.clone()));
+        libraries.chain(middleware).collect()
     }
 
     /// Whether [`Self::record`] writes this label.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{Autoscale, Mode, Service, ServiceOptions, ServiceSpec, Time, parse_duration};
+use crate::{Autoscale, Mode, Service, ServiceSpec, Time, parse_duration};
 
 /// `skep.scale_to_zero`: the service has no task while it is idle, and grows with its load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,8 +52,8 @@ impl ScaleToZero {
 impl ServiceSpec {
     /// When the service scales to zero, if it ever does.
     pub fn scale_to_zero(&self) -> Option<ScaleToZero> {
-        let label = self.labels.get(ServiceOptions::SCALE_TO_ZERO);
-        let stated = label.and_then(|text| ScaleToZero::parse(text));
+        let stated = self.options().scale_to_zero;
+        let stated = stated.map(|(idle, max)| ScaleToZero { idle, max: max.unwrap_or(1) });
         let Some(policy) = self.autoscale() else { return stated };
         let implied = (policy.min == 0).then_some(Autoscale::IDLE_DEFAULT);
         let idle = stated.map(|stated| stated.idle).or(implied)?;
@@ -70,17 +70,9 @@ impl Service {
     /// How many tasks a replicated service should have now: its replicas, unless it is scaled to
     /// zero or its load needs more. Any write wakes a service, to show whether its spec runs.
     pub fn replicas(&self) -> Option<u64> {
-        self.replicas_under(self.spec.autoscale(), self.spec.scale_to_zero())
-    }
-
-    /// [`Self::replicas`], for a caller that has already parsed the spec's two policies.
-    pub fn replicas_under(
-        &self,
-        autoscale: Option<Autoscale>,
-        scale_to_zero: Option<ScaleToZero>,
-    ) -> Option<u64> {
         let Mode::Replicated { replicas } = self.spec.mode else { return None };
-        if let Some(policy) = autoscale {
+        let scale_to_zero = self.scale_to_zero();
+        if let Some(policy) = self.spec.autoscale() {
             let tasks = self.demand.map_or(replicas, |demand| demand.tasks);
             let is_written = self.demand.is_some_and(|demand| demand.at < self.meta.updated_at);
             let sleeps = tasks == 0 && !is_written && scale_to_zero.is_some();
@@ -105,7 +97,7 @@ impl Service {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Id, ServiceSpec};
+    use crate::{Id, ServiceOptions};
 
     #[test]
     fn it_is_written_as_a_map_or_in_one_word() {

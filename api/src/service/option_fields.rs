@@ -46,9 +46,12 @@ impl Fields {
         parse: impl FnOnce(&str) -> Option<T>,
     ) -> Result<Option<T>> {
         let Some(value) = self.values.get(key) else { return Ok(None) };
-        parse(value.trim()).map(Some).ok_or_else(|| {
-            let (label, value) = (self.label, excerpt(value));
-            Error::invalid_option(label, format!("`{key}` must be {rule}, got `{value}`"))
-        })
+        parse(value.trim()).map(Some).ok_or_else(|| self.refusal(key, rule))
+    }
+
+    /// The error for the field `key`, whose value breaks `rule`.
+    pub(crate) fn refusal(&self, key: &str, rule: &str) -> Error {
+        let value = excerpt(self.values.get(key).map_or("", String::as_str));
+        Error::invalid_option(self.label, format!("`{key}` must be {rule}, got `{value}`"))
     }
 }

@@ -14,6 +14,9 @@ use std::time::Duration;
 
 pub use self::declaration::{OptionChange, ServiceOption};
 pub use self::labels::ServiceLabels;
+use super::autoscale::StatedAutoscale;
+use super::external::ServerAddress;
+use super::rollout::StatedStage;
 use crate::{
     BlobBucket, ConnectionSettings, Dependency, Destination, Device, FileExposure, LlmEndpoint,
     Result, Role, RouteSpec, Schedule, StaticFiles, StoreSpec, UpdateWindow, Upstream,
@@ -22,8 +25,8 @@ use crate::{
 
 /// Skep's options, decoded from service labels: see [`crate::ServiceSpec::options`].
 ///
-/// `autoscale`, `scale_to_zero`, `rollout`, `external`, `libraries` and `middleware` are missing, because
-/// they are read together with other parts of the spec. `Default` lacks the defaults of a service.
+/// Other crates read the private fields through methods that add the rest of the spec, such as
+/// [`crate::ServiceSpec::autoscale`]. `Default` lacks the defaults of a service.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ServiceOptions {
     /// `skep.start_deadline`: a task that an update created and that is not RUNNING by then counts
@@ -111,6 +114,13 @@ pub struct ServiceOptions {
     pub requires_volumes: Option<bool>,
     /// The workers of a process, if stated.
     pub workers: Option<u32>,
+    pub(crate) autoscale: Option<Result<StatedAutoscale>>,
+    /// The idle time, and the maximum if stated.
+    pub(crate) scale_to_zero: Option<(Duration, Option<u64>)>,
+    pub(crate) rollout: Option<Result<Vec<StatedStage>>>,
+    pub(crate) external: Option<Vec<ServerAddress>>,
+    pub(crate) libraries: Vec<String>,
+    pub(crate) middleware: Vec<String>,
 }
 
 /// How eligible nodes are ranked.
@@ -131,22 +141,6 @@ impl ServiceOptions {
     pub const SCALE_TO_ZERO: &'static str = "skep.scale_to_zero";
     /// The prefix of Skep's labels.
     pub const PREFIX: &'static str = "skep.";
-    /// The options of the first release. [`ServiceOption::ALL`] lists all options.
-    pub const KEYS: [&'static str; 13] = [
-        "depends_on",
-        "egress",
-        "instance_reuse",
-        "keep_versions",
-        "max_concurrency",
-        "offline_secrets",
-        "open_stdin",
-        "proxy_protocol",
-        "rebalance",
-        "scale_to_zero",
-        "start_deadline",
-        "strategy",
-        "wait_for_task",
-    ];
     /// The maximum of [`Self::max_concurrency`]: the concurrency of a whole node.
     pub const CONCURRENCY_MAX: u32 = 1000;
     /// The default of [`Self::keep_versions`]: the number of specs that a service can roll back to,
@@ -189,6 +183,14 @@ impl ServiceOptions {
 /// Parses a duration for which zero means no limit.
 fn limit(value: &str) -> Option<Duration> {
     parse_duration(value).ok().filter(|limit| !limit.is_zero())
+}
+
+fn check_max_age(value: &str) -> Result<()> {
+    max_age(value).map(drop).ok_or_else(|| {
+        let max = crate::format_duration(ServiceOptions::OFFLINE_SECRETS_MAX);
+        let rule = format!("like `{{max_age: 72h}}`, above zero and at most {max}");
+        declaration::refused("offline_secrets", value, &rule)
+    })
 }
 
 /// Parses `72h`, `max_age=72h`, `{max_age: 72h}` or `{"max_age":"72h"}`.
@@ -244,6 +246,7 @@ mod tests {
             offline_secrets: Some(Duration::from_secs(72 * 3600)),
             proxy_protocol: true,
             wait_for_task: Duration::ZERO,
+            scale_to_zero: Some((Duration::from_secs(60), None)),
             depends_on: Dependency::parse_list("db:healthy").unwrap(),
             egress: Destination::parse_list("api.example.com:443").ok(),
             ..none
@@ -278,7 +281,10 @@ mod tests {
                 assert!(!ServiceOption::replaces_tasks(&none, &default), "{name}");
             }
         }
-        for key in ServiceOptions::KEYS {
+        let first_release = "depends_on egress instance_reuse keep_versions max_concurrency \
+            offline_secrets open_stdin proxy_protocol rebalance scale_to_zero start_deadline \
+            strategy wait_for_task";
+        for key in first_release.split(' ') {
             assert!(ServiceOption::of_label(&format!("skep.{key}")).is_some(), "{key}");
         }
     }

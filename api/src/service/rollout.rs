@@ -36,6 +36,17 @@ pub struct RolloutStage {
     pub manual: bool,
 }
 
+/// A stage as the label states it, without the defaults from the spec's update settings.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct StatedStage {
+    constraint: Option<String>,
+    size: Option<Portion>,
+    watch: Option<Duration>,
+    max_failures: Option<Portion>,
+    max_failed_requests: Option<Portion>,
+    manual: bool,
+}
+
 /// A number or a percentage of nodes or replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Portion {
@@ -100,7 +111,7 @@ impl RolloutStage {
     /// The stages of `spec`; empty if it has none. The last one always covers everything and is not
     /// manual, so one is added if the label ends otherwise.
     pub fn of(spec: &ServiceSpec) -> Result<Vec<Self>> {
-        let Some(text) = spec.labels.get(Self::LABEL) else { return Ok(Vec::new()) };
+        let Some(stated) = &spec.options().rollout else { return Ok(Vec::new()) };
         let update = spec.update.clone().unwrap_or_default();
         let mut rest = Self {
             constraint: None,
@@ -110,17 +121,18 @@ impl RolloutStage {
             max_failed_requests: None,
             manual: false,
         };
-        let entries = entries(text)?.into_iter().zip(1..);
-        let stages = entries.map(|(entry, number)| {
-            let stage = rest.with(&entry).map_err(|error| {
-                let message = error.message.replacen(": ", &format!(", stage {number}: "), 1);
-                Error { message, ..error }.in_setting("x-skep")
-            })?;
-            rest.max_failed_requests = stage.max_failed_requests;
-            Ok(stage)
-        });
-        let mut stages = stages.collect::<Result<Vec<_>>>()?;
-        check_growth(&stages)?;
+        let mut stages = Vec::<Self>::new();
+        for stage in stated.as_ref().map_err(Error::clone)? {
+            rest.max_failed_requests = stage.max_failed_requests.or(rest.max_failed_requests);
+            stages.push(Self {
+                constraint: stage.constraint.clone(),
+                size: stage.size,
+                watch: stage.watch.unwrap_or(rest.watch),
+                max_failures: stage.max_failures.unwrap_or(rest.max_failures),
+                max_failed_requests: rest.max_failed_requests,
+                manual: stage.manual,
+            });
+        }
         if stages.last().is_some_and(|last| last.manual || !last.covers_all()) {
             stages.push(rest);
         }
@@ -141,15 +153,21 @@ impl RolloutStage {
     pub fn failed_requests_limit(&self) -> Portion {
         self.max_failed_requests.unwrap_or_else(Self::default_failed_requests_limit)
     }
+}
 
-    /// Validates a label value without the rest of its spec.
-    pub(crate) fn check(text: &str) -> Result<()> {
-        let labels = [(Self::LABEL.to_owned(), text.to_owned())].into();
-        Self::of(&ServiceSpec { labels, ..ServiceSpec::default() }).map(drop)
+impl StatedStage {
+    pub(crate) fn parse_list(text: &str) -> Result<Vec<Self>> {
+        let stages = entries(text)?.into_iter().zip(1..).map(|(entry, number)| {
+            Self::parse(&entry).map_err(|error| {
+                let message = error.message.replacen(": ", &format!(", stage {number}: "), 1);
+                Error { message, ..error }.in_setting("x-skep")
+            })
+        });
+        let stages = stages.collect::<Result<Vec<_>>>()?;
+        check_growth(&stages).map(|()| stages)
     }
 
-    /// The stage that `entry` describes, with the defaults of `self`.
-    fn with(&self, entry: &Value) -> Result<Self> {
+    fn parse(entry: &Value) -> Result<Self> {
         let short = ServiceOption::label_value(entry);
         let text = match entry {
             Value::Object(_) => short,
@@ -157,7 +175,7 @@ impl RolloutStage {
             _ if short.contains('%') => serde_json::json!({ "percent": short }).to_string(),
             _ => serde_json::json!({ "count": short }).to_string(),
         };
-        let fields = Fields::parse(Self::LABEL, &text, &KEYS)?;
+        let fields = Fields::parse(RolloutStage::LABEL, &text, &KEYS)?;
         let is_positive = |portion: &Portion| portion.amount > 0;
         let constraint = fields.get("constraint", "like `node.labels.ring == canary`", |text| {
             (text.contains("==") || text.contains("!=")).then(|| text.to_owned())
@@ -181,14 +199,8 @@ impl RolloutStage {
         let max_failed_requests = fields
             .get("max_failed_requests", rule, |text| Portion::percent(text.strip_suffix('%')?))?;
         let manual = fields.get("manual", "`true` or `false`", |text| text.parse().ok())?;
-        Ok(Self {
-            constraint,
-            size: count.or(percent),
-            watch: watch.unwrap_or(self.watch),
-            max_failures: max_failures.unwrap_or(self.max_failures),
-            max_failed_requests: max_failed_requests.or(self.max_failed_requests),
-            manual: manual.unwrap_or(false),
-        })
+        let (size, manual) = (count.or(percent), manual.unwrap_or(false));
+        Ok(Self { constraint, size, watch, max_failures, max_failed_requests, manual })
     }
 }
 
@@ -263,11 +275,11 @@ fn entries(text: &str) -> Result<Vec<Value>> {
 }
 
 /// Refuses a stage that could add no node or replica.
-fn check_growth(stages: &[RolloutStage]) -> Result<()> {
+fn check_growth(stages: &[StatedStage]) -> Result<()> {
     for (at, stage) in stages.iter().enumerate() {
-        let includes = |earlier: &RolloutStage| {
+        let includes = |earlier: &StatedStage| {
             let sizes = earlier.size.zip(stage.size);
-            earlier.covers_all()
+            earlier.size == Some(Portion::share(100.0))
                 || sizes.is_some_and(|(a, b)| a.is_share == b.is_share && a.amount >= b.amount)
         };
         if let Some(earlier) = stages[..at].iter().position(includes) {

@@ -60,8 +60,8 @@ impl Stages {
         waits: &Waits,
     ) -> CliResult<Option<Progress>> {
         let state = service.update_status.as_ref().map(|status| status.state);
-        let has_stages = state == Some(UpdateState::Updating)
-            && service.spec.labels.contains_key(RolloutStage::LABEL);
+        let has_stages =
+            state == Some(UpdateState::Updating) && service.spec.has_option(RolloutStage::LABEL);
         let may_be_blocked = is_updating(service)
             && service.replicas().is_none()
             && (!tasks.iter().any(Task::is_active) || !waits.disconnected_nodes.is_empty());

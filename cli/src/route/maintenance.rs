@@ -31,9 +31,7 @@ pub(super) async fn run(client: &Client, verb: Maintenance) -> CliResult<()> {
         if chosen.iter().any(|route| route.maintenance != setting) {
             chosen.iter_mut().for_each(|route| route.maintenance.clone_from(&setting));
             let edit = |spec: &mut ServiceSpec| {
-                let label = spec.labels.get(RouteSpec::LABEL);
-                let label = label.and_then(|it| RouteSpec::label_with_maintenance(it, &chosen));
-                spec.labels.extend(label.map(|label| (RouteSpec::LABEL.to_owned(), label)));
+                spec.set_maintenance(&chosen);
                 Ok(())
             };
             let (_, warnings) = service_calls::change(client, &id, "", edit).await?;

@@ -11,7 +11,7 @@ use skep_api::{
     CollectMap, DOCKER_FIELDS_LABEL, Dependency, DependencyCondition, EndpointMode, FileTarget,
     Mode, Mount, MountKind, PortConfig, Preference, Protocol, PublishMode, Resources,
     RestartCondition, STACK_IMAGE_LABEL, STACK_LABEL, ServiceSpec, TEMPLATE_DRIVER_LABEL,
-    UpdateFailureAction, UpdateOrder, map_of,
+    UpdateFailureAction, UpdateOrder, VERSION_OF_LABEL, map_of,
 };
 
 use crate::convert::StackSpec;
@@ -22,8 +22,6 @@ use crate::model::{
     ServiceNetwork, Size, VolumeMount, VolumeTmpfs,
 };
 
-/// The label of a later version of a secret or config: the name in the file.
-const VERSION_OF_LABEL: &str = "skep.version_of";
 const OWN_LABEL_PREFIX: &str = "skep.";
 
 /// The project of the stack with that name. `networks` has the names of networks that services refer

@@ -136,9 +136,10 @@ pub(super) fn admit_write(
 
 /// Removes a static site's secrets and configs from the checks for Spin apps, and returns their warning.
 fn take_site_files(spec: &mut ServiceSpec) -> Option<String> {
+    let exposes = spec.has_option(FileExposure::LABEL);
     let component = &mut spec.task.component;
     let has_files = !component.secrets.is_empty() || !component.configs.is_empty();
-    (has_files && !spec.labels.contains_key(FileExposure::LABEL)).then(|| {
+    (has_files && !exposes).then(|| {
         (component.secrets, component.configs) = (Vec::new(), Vec::new());
         format!(
             "service {}: a static site neither reads nor serves secrets and configs. Remove them \

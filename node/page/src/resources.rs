@@ -28,7 +28,7 @@ pub(crate) async fn configs(State(api): State<Api>) -> ListResult {
         json!({
             "name": name,
             "stack": labels.get(STACK_LABEL),
-            "first": labels.get("skep.version_of").unwrap_or(&name),
+            "first": labels.get(skep_api::VERSION_OF_LABEL).unwrap_or(&name),
             "created": created(meta),
             "size": data.len(),
             "text": String::from_utf8_lossy(shown),

@@ -1,6 +1,6 @@
 //! The editor's rollback. A service's own undoes the last change of any kind, such as a new password.
 
-use skep_api::{Error, ErrorKind, Result, RouteSpec, Service, ServiceSpec};
+use skep_api::{Error, ErrorKind, Result, Service, ServiceSpec};
 use skep_wire::{from_status, pb};
 
 use crate::actions::{find, roll_back, update};
@@ -20,11 +20,10 @@ pub(crate) async fn revert(api: &Api, name: String) -> Result<Vec<String>> {
         let message = format!("service {} has no earlier code to return to", service.spec.name);
         Error::new(ErrorKind::FailedPrecondition, message).hint("edit the code, and save it")
     })?;
-    let routes = |spec: &ServiceSpec| spec.labels.get(RouteSpec::LABEL).cloned();
     // Only a rollback restores the image's registry login.
     if let Some(previous) = &service.previous
         && image(previous) == earlier
-        && routes(previous) == routes(&service.spec)
+        && previous.has_same_routes_text(&service.spec)
     {
         return roll_back(api, &service, None).await;
     }

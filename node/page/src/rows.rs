@@ -122,7 +122,7 @@ pub(crate) fn service(
         "updated": millis(service.meta.updated_at),
         "update": update,
         "why": why,
-        "routed": service.spec.labels.contains_key(skep_api::RouteSpec::LABEL),
+        "routed": service.spec.has_option(skep_api::RouteSpec::LABEL),
         "ports": ports.collect::<Vec<_>>(),
         "networks": task.networks.iter().map(|network| &network.target).collect::<Vec<_>>(),
         "secrets": secrets.collect::<Vec<_>>(),

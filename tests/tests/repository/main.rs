@@ -8,6 +8,7 @@ mod client_only;
 mod guides;
 mod layers;
 mod manual;
+mod option_labels;
 mod structure;
 mod suites;
 mod targets;

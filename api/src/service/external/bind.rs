@@ -58,7 +58,7 @@ impl ExternalServer {
 
 /// Writes into the option the service's ports that only the removed settings state.
 fn record_ports(spec: &mut ServiceSpec) {
-    let stated = spec.labels.get(ExternalServer::LABEL).and_then(|text| parse_list(text).ok());
+    let stated = spec.options().external.clone();
     let (Some(stated), Some(server)) = (stated, ExternalServer::of(spec)) else { return };
     let (component, published) = (&spec.task.component, &spec.endpoint.ports);
     let mut main = configured_port(component).or(match published.as_slice() {

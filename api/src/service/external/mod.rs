@@ -51,12 +51,12 @@ impl ExternalServer {
 
     /// Whether `spec` has the option.
     pub fn is_bound(spec: &ServiceSpec) -> bool {
-        spec.labels.contains_key(Self::LABEL)
+        spec.has_option(Self::LABEL)
     }
 
     /// The server of `spec`, if it has a valid option.
     pub fn of(spec: &ServiceSpec) -> Option<Self> {
-        let mut addresses = parse_list(spec.labels.get(Self::LABEL)?).ok()?;
+        let mut addresses = spec.options().external.clone()?;
         let component = &spec.task.component;
         let known = KnownServer::of_image(&component.image);
         let stated = Vec::from_iter(addresses.iter().map(ServerAddress::service_port));

@@ -24,7 +24,7 @@ pub struct ServiceOption {
     /// Whether removing the option can widen access, or the reach of an update.
     pub restricts: bool,
     pub(super) kind: Kind,
-    /// Copies a valid value into [`ServiceOptions`], if the option has a field there.
+    /// Copies a valid value into [`ServiceOptions`].
     pub(super) store: fn(&mut ServiceOptions, &str),
 }
 

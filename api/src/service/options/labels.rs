@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use serde::{Deserialize, Serialize};
 
 use super::ServiceOptions;
-use crate::ServiceSpec;
+use crate::{RouteSpec, ServiceSpec};
 
 /// The labels as the user wrote them, which alone are stored, sent and compared.
 ///
@@ -26,6 +26,24 @@ impl ServiceSpec {
     /// The options that its labels state.
     pub fn options(&self) -> &Arc<ServiceOptions> {
         self.labels.options.get_or_init(|| Arc::new(ServiceOptions::decode(&self.labels)))
+    }
+
+    /// Whether it has the option `label`, even with an empty or invalid value that decodes to nothing.
+    pub fn has_option(&self, label: &str) -> bool {
+        self.labels.contains_key(label)
+    }
+
+    /// Whether both specs have the same text for their routes, or both have none.
+    pub fn has_same_routes_text(&self, other: &Self) -> bool {
+        self.labels.get(RouteSpec::LABEL) == other.labels.get(RouteSpec::LABEL)
+    }
+
+    /// Edits the text of its routes with [`RouteSpec::label_with_maintenance`].
+    pub fn set_maintenance(&mut self, models: &[RouteSpec]) {
+        let label = self.labels.get(RouteSpec::LABEL);
+        if let Some(label) = label.and_then(|it| RouteSpec::label_with_maintenance(it, models)) {
+            self.labels.insert(RouteSpec::LABEL.to_owned(), label);
+        }
     }
 }
 

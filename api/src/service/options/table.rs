@@ -2,11 +2,12 @@
 //! `ServiceOptions`. `cargo xtask fix` regenerates the reference page and the JSON Schema.
 
 use super::declaration::{Kind, OptionChange, ROW, ServiceOption, refused};
-use super::{PlacementStrategy, ServiceOptions, limit, max_age};
+use super::{PlacementStrategy, ServiceOptions, StatedAutoscale, StatedStage, limit, max_age};
+use crate::service::external;
 use crate::{
     BackupPlan, BlobBucket, ConnectionSettings, Dependency, Destination, Device, DockerApi,
     FileExposure, LlmEndpoint, RouteSpec, ScaleToZero, Schedule, StaticFiles, StoreSpec,
-    UpdateWindow, Upstream, format_duration, parse_duration, parse_extra_hosts,
+    UpdateWindow, Upstream, parse_duration, parse_extra_hosts,
 };
 
 /// Sorted by name.
@@ -32,11 +33,12 @@ pub(super) const TABLE: &[ServiceOption] = &[
                                        "cpu": {"type": ["number", "string"]},
                                        "scale_down_delay": {"type": "string"}},
                         "additionalProperties": false}"#,
-            check: crate::Autoscale::check,
+            check: |value| StatedAutoscale::parse(value).map(drop),
         },
         example: r#"{"min": 1, "max": 10, "requests": 20}"#,
         help: "Run between `min` and `max` tasks, so that each has at most `requests` requests in \
                flight or uses at most `cpu`. See [Autoscaling](services/autoscaling.md).",
+        store: |options, value| options.autoscale = Some(StatedAutoscale::parse(value)),
         ..ROW
     },
     ServiceOption {
@@ -167,13 +169,14 @@ pub(super) const TABLE: &[ServiceOption] = &[
     },
     ServiceOption {
         name: "external",
-        kind: Kind::List(|value| crate::service::external::parse_list(value).map(drop)),
+        kind: Kind::List(|value| external::parse_list(value).map(drop)),
         example: r#""db.example.com:5432""#,
         help: "The server outside the swarm that the service stands for, as `HOST:PORT`, or as a \
                list of `PORT=HOST:PORT`. Its image is not run. `--external` sets this option. See \
                [External servers](apps/external-servers.md).",
         change: OptionChange::ReplacesTasks,
         restricts: true,
+        store: |options, value| options.external = external::parse_list(value).ok(),
         ..ROW
     },
     ServiceOption {
@@ -227,6 +230,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
         help: "The components whose exports fill the service's imports, each a path or an image. \
                See [Composition](apps/composition.md).",
         change: OptionChange::ReplacesTasks,
+        store: |options, value| options.libraries = crate::ComposedPart::names(value),
         ..ROW
     },
     ServiceOption {
@@ -289,6 +293,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
                each a path or an image. See [Composition](apps/composition.md).",
         change: OptionChange::ReplacesTasks,
         restricts: true,
+        store: |options, value| options.middleware = crate::ComposedPart::names(value),
         ..ROW
     },
     ServiceOption {
@@ -296,13 +301,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
         kind: Kind::Mapping {
             schema: r#"{"properties": {"max_age": {"type": "string"}},
                         "required": ["max_age"], "additionalProperties": false}"#,
-            check: |value| {
-                max_age(value).map(drop).ok_or_else(|| {
-                    let max = format_duration(ServiceOptions::OFFLINE_SECRETS_MAX);
-                    let rule = format!("like `{{max_age: 72h}}`, above zero and at most {max}");
-                    refused("offline_secrets", value, &rule)
-                })
-            },
+            check: super::check_max_age,
         },
         example: r#"{"max_age": "72h"}"#,
         help: "Let nodes keep the service's secrets encrypted on disk, so that they can start its \
@@ -353,7 +352,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
                 "max_failures": {"type": ["integer", "string"], "minimum": 0},
                 "max_failed_requests": {"type": "string"},
                 "manual": {"type": ["boolean", "string"]}}, "additionalProperties": false}"#,
-            check: crate::RolloutStage::check,
+            check: |value| StatedStage::parse_list(value).map(drop),
         },
         example: r#"[{"count": 1, "manual": true}, {"percent": 25, "watch": "1h"}]"#,
         help: "Update in stages. Each has a `constraint`, a `count` or a `percent`, and optionally \
@@ -361,6 +360,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
                Until its stage opens, a node or replica runs the previous version. See \
                [Staged roll-outs](services/rollouts.md).",
         restricts: true,
+        store: |options, value| options.rollout = Some(StatedStage::parse_list(value)),
         ..ROW
     },
     ServiceOption {
@@ -412,6 +412,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
         help: "Stop all tasks after `idle` without traffic (at least six node heartbeats). The \
                next connection or request wakes the service. Under load, it grows from its \
                replica count to `max` tasks.",
+        store: |options, value| options.scale_to_zero = ScaleToZero::stated(value),
         ..ROW
     },
     ServiceOption {

@@ -20,9 +20,7 @@ pub(super) fn without_runs(
     let runs_once = |name: &str| {
         let is_awaited = awaited.iter().any(|need| need.service.eq_ignore_ascii_case(name));
         let spec = saved.iter().find(|it| it.name.eq_ignore_ascii_case(name));
-        spec.is_some_and(|it| {
-            (it.mode.is_job() || is_awaited) && !it.labels.contains_key("skep.schedule")
-        })
+        spec.is_some_and(|it| (it.mode.is_job() || is_awaited) && !it.is_scheduled())
     };
     let (mut deployed, mut notes) = (Vec::new(), Vec::new());
     for original in saved {

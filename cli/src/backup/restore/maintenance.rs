@@ -15,11 +15,7 @@ pub(super) fn keep(present: &[RouteSpec], services: &mut [ServiceSpec]) -> BTree
                 lines.insert(format!("Keep route {route} in maintenance"));
             }
         }
-        if let Some(label) = spec.labels.get_mut(RouteSpec::LABEL)
-            && let Some(switched) = RouteSpec::label_with_maintenance(label, &routes)
-        {
-            *label = switched;
-        }
+        spec.set_maintenance(&routes);
         restored.extend(routes);
     }
     let is_closed = |all: &[RouteSpec], route: &RouteSpec| {

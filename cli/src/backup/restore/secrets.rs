@@ -57,7 +57,7 @@ fn is_superseded(secret: &pb::SecretSpec, present: &[pb::SecretSpec]) -> bool {
 }
 
 fn original_name(secret: &pb::SecretSpec) -> &str {
-    secret.labels.get("skep.version_of").unwrap_or(&secret.name)
+    secret.labels.get(skep_api::VERSION_OF_LABEL).unwrap_or(&secret.name)
 }
 
 #[cfg(test)]

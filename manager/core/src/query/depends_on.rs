@@ -165,9 +165,9 @@ fn is_met(view: &View, waiter: &Service, need: &Dependency) -> bool {
     };
     match need.condition {
         DependencyCondition::Started => {
-            is_in(&[TaskState::Running, TaskState::Complete]) || view.is_asleep(service)
+            is_in(&[TaskState::Running, TaskState::Complete]) || service.is_asleep()
         }
-        DependencyCondition::Healthy => is_in(&[TaskState::Running]) || view.is_asleep(service),
+        DependencyCondition::Healthy => is_in(&[TaskState::Running]) || service.is_asleep(),
         DependencyCondition::CompletedSuccessfully => migration::has_completed(view, service),
     }
 }

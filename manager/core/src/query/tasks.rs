@@ -11,7 +11,7 @@ use skep_api::{
 use crate::query::outdated::Outdated;
 use crate::query::owned_slot;
 use crate::query::targets::{self, HoldReason};
-use crate::state::{ServiceSettings, View};
+use crate::state::View;
 
 /// The outcome of a task that needs replacing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -191,11 +191,11 @@ pub(crate) fn stays(view: &View, task: &Task) -> bool {
 }
 
 /// Makes nodes report the load of a service that sleeps or autoscales on requests.
-pub(crate) fn sleeps(settings: &ServiceSettings) -> Option<Sleeps> {
-    let policy = settings.autoscale.filter(|policy| policy.metric == LoadMetric::Requests);
-    let idle = settings.scale_to_zero.map(|scale| scale.idle);
+pub(crate) fn sleeps(service: &Service) -> Option<Sleeps> {
+    let policy = service.spec.autoscale().filter(|policy| policy.metric == LoadMetric::Requests);
+    let idle = service.scale_to_zero().map(|scale| scale.idle);
     let idle = idle.or(policy.map(|policy| policy.scale_down_delay))?;
-    Some(Sleeps { idle, wait: settings.options.wait_for_task })
+    Some(Sleeps { idle, wait: service.spec.options().wait_for_task })
 }
 
 /// The newest task of a standalone service that has run. Its node has the service's files.

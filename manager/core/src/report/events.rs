@@ -106,12 +106,12 @@ fn runs(before: &View, after: &View, event: &Event) -> Option<Vec<Told>> {
 }
 
 /// The event of a service whose load changed its task count.
-fn scaled(view: &View, old: &Service, new: &Service) -> Option<Parts> {
+fn scaled(old: &Service, new: &Service) -> Option<Parts> {
     let (from, to) = (old.replicas()?, new.replicas()?);
     let mut changes = of_service(old, new);
     changes.push(changed("replicas", [from, to].map(|count| count.to_string())));
     let mut attributes = attributes(new.spec.name.clone(), changes);
-    attributes.insert("reason".to_owned(), autoscale::reason(view, new, from)?);
+    attributes.insert("reason".to_owned(), autoscale::reason(new, from)?);
     Some(("service", "update", new.id.to_string(), attributes))
 }
 
@@ -134,7 +134,7 @@ fn object(before: &View, after: &View, key: Key, happened: Happened) -> Option<P
             ("node", id.to_string(), node.description.hostname.clone(), changed)
         }
         Key::Service(id) if happened == Happened::Used => {
-            return scaled(after, before.service(id)?, after.service(id)?);
+            return scaled(before.service(id)?, after.service(id)?);
         }
         Key::Service(id) => {
             let service = view.service(id)?;

@@ -243,7 +243,7 @@ impl Tables {
                 let stored = self.services.check_update(o)?;
                 // Any write wakes a sleeping service, which then needs tasks.
                 let same = stored.spec_version == o.spec_version
-                    && !self.service_settings(stored).is_asleep(stored)
+                    && !stored.is_asleep()
                     && stored.job.map(|job| job.iteration) == o.job.map(|job| job.iteration);
                 let (meta, before) = (meta(&stored.meta), stored.job);
                 let demand = automation::kept_demand(stored, o);
@@ -339,8 +339,7 @@ impl Tables {
 
     fn service_demand(&mut self, id: Id<Service>, tasks: u64) -> Option<Event> {
         let mut service = Service::clone(self.services.get(id)?);
-        let demand =
-            automation::demand(&service, &self.service_settings(&service), tasks, self.time);
+        let demand = automation::demand(&service, tasks, self.time);
         service.demand = Some(demand);
         self.put_service(service);
         Some(Event::Object { key: Key::Service(id), happened: Happened::Used })

@@ -2,7 +2,7 @@
 
 use skep_api::{Autoscale, Config, Demand, Id, ScheduleStatus, Service, Time};
 
-use super::{ServiceSettings, View};
+use super::View;
 
 impl View {
     /// The jobs that have a schedule, by id.
@@ -23,22 +23,17 @@ impl View {
 
 /// The demand to store for a change that asks for `tasks`. Such changes carry no version, so one
 /// that raced with a scale-up must not undo it.
-pub(super) fn demand(
-    service: &Service,
-    settings: &ServiceSettings,
-    tasks: u64,
-    at: Time,
-) -> Demand {
-    let is_held = settings
-        .autoscale
-        .zip(service.demand)
-        .is_some_and(|(policy, noted)| tasks > 0 && at.since(noted.at) < policy.scale_down_delay);
-    let least = if is_held { settings.replicas(service).unwrap_or_default() } else { 0 };
+pub(super) fn demand(service: &Service, tasks: u64, at: Time) -> Demand {
+    let is_held =
+        service.spec.autoscale().zip(service.demand).is_some_and(|(policy, noted)| {
+            tasks > 0 && at.since(noted.at) < policy.scale_down_delay
+        });
+    let least = if is_held { service.replicas().unwrap_or_default() } else { 0 };
     Demand { tasks: tasks.max(least), at }
 }
 
 /// The demand after `stored` is rewritten as `next`. Turning autoscaling on or off resets it.
 pub(super) fn kept_demand(stored: &Service, next: &Service) -> Option<Demand> {
-    let [was, is] = [stored, next].map(|s| s.spec.labels.contains_key(Autoscale::LABEL));
+    let [was, is] = [stored, next].map(|s| s.spec.has_option(Autoscale::LABEL));
     stored.demand.filter(|_| was == is)
 }

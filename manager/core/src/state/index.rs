@@ -140,10 +140,10 @@ impl Indexes {
         if settings.options.rebalance {
             self.rebalanced.add(service.id);
         }
-        if settings.scale_to_zero.is_some() {
+        if service.scale_to_zero().is_some() {
             self.scale_to_zero.add(service.id);
         }
-        if settings.autoscale.is_some() {
+        if service.spec.autoscale().is_some() {
             self.autoscaled.add(service.id);
         }
         if settings.is_scheduled {

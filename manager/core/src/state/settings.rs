@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_api::{
-    Autoscale, Bytes, DependencyCondition, FileSource, Id, Mount, MountKind, OptionChange,
-    RolloutStage, STACK_LABEL, ScaleToZero, Service, ServiceOption, ServiceOptions, ServiceSpec,
-    SpecVersion, TEMPLATE_DRIVER_LABEL, Task, VOLUME_SIZE_LABEL,
+    Bytes, DependencyCondition, FileSource, Id, Mount, MountKind, OptionChange, RolloutStage,
+    STACK_LABEL, Service, ServiceOption, ServiceOptions, ServiceSpec, SpecVersion,
+    TEMPLATE_DRIVER_LABEL, Task, VOLUME_SIZE_LABEL,
 };
 
 use super::{Tables, View};
@@ -29,9 +29,6 @@ pub(crate) struct ServiceSettings {
     pub(crate) mounts: Vec<(Mount, Option<Bytes>)>,
     /// The spec's health check, completed by its image's.
     pub(crate) healthcheck: Option<skep_api::Healthcheck>,
-    pub(crate) autoscale: Option<Autoscale>,
-    /// As stated, or as implied by an autoscaling minimum of zero.
-    pub(crate) scale_to_zero: Option<ScaleToZero>,
     /// Whether the restart delay grows in a crash loop. A delay that the user stated is fixed, even
     /// if it equals the default.
     pub(crate) backs_off: bool,
@@ -80,8 +77,6 @@ impl ServiceSettings {
             external: skep_api::ExternalServer::of(spec),
             mounts: mounts.map(|it| (it.clone(), volume_size(it))).collect(),
             healthcheck: component.healthcheck.clone(),
-            autoscale: spec.autoscale(),
-            scale_to_zero: spec.scale_to_zero(),
             backs_off: spec.backs_off(),
             is_scheduled: spec.is_scheduled(),
             nocopy: spec.task.component.mounts.iter().filter_map(nocopy_target).collect(),
@@ -101,16 +96,6 @@ impl ServiceSettings {
     pub(crate) fn has_migrations(&self) -> bool {
         let mut conditions = self.options.depends_on.iter().map(|need| need.condition);
         conditions.any(|condition| condition == DependencyCondition::CompletedSuccessfully)
-    }
-
-    /// The task count that `service`, which has these settings, should have now.
-    pub(super) fn replicas(&self, service: &Service) -> Option<u64> {
-        service.replicas_under(self.autoscale, self.scale_to_zero)
-    }
-
-    /// Whether `service`, which has these settings, is scaled to zero.
-    pub(super) fn is_asleep(&self, service: &Service) -> bool {
-        self.scale_to_zero.is_some() && self.replicas(service) == Some(0)
     }
 }
 
@@ -142,16 +127,6 @@ impl View {
         version: SpecVersion,
     ) -> Option<&ServiceSettings> {
         self.tables().specs.get(&(service, version)).map(|shared| &*shared.settings)
-    }
-
-    /// [`Service::replicas`], without parsing.
-    pub(crate) fn replicas(&self, service: &Service) -> Option<u64> {
-        self.service_settings(service).replicas(service)
-    }
-
-    /// [`Service::is_asleep`], without parsing.
-    pub(crate) fn is_asleep(&self, service: &Service) -> bool {
-        self.service_settings(service).is_asleep(service)
     }
 
     /// Whether the content of a secret or config is a template.

@@ -43,7 +43,7 @@ pub fn record_standbys(view: &View) -> Vec<Change> {
             !record.slots.is_empty() && view.get_by_id::<Standby>(service.id) != Some(&record);
         is_new.then(|| view.put_record(&service.id.to_string(), "", &record))
     });
-    let scales = |service: &Service| view.service_settings(service).scale_to_zero.is_some();
+    let scales = |service: &Service| service.scale_to_zero().is_some();
     let unused = Standby::all(view).filter(|(id, _)| !view.service(*id).is_some_and(scales));
     let removals = unused.filter_map(|(id, _)| view.remove_record::<Standby>(&id.to_string()));
     puts.chain(removals).collect()
@@ -85,7 +85,7 @@ fn running(view: &View, service: &Service) -> Standby {
 }
 
 fn task(view: &View, service: &Service, node: Id<Node>, slot: u64) -> Option<Task> {
-    let node = view.node(node).filter(|_| view.is_asleep(service))?;
+    let node = view.node(node).filter(|_| service.is_asleep())?;
     let spec = &service.spec.task;
     let holds = |text: &String| Constraint::parse(text).is_ok_and(|one| one.holds(node));
     let has_secrets = spec.component.secrets.is_empty()

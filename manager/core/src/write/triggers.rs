@@ -58,7 +58,7 @@ fn record(view: &View, service: &Service, found: Option<TriggerSummary>) -> Resu
     let used: BTreeSet<_> = specs.map(|spec| &spec.task.component.image).chain([image]).collect();
     record.images.retain(|image, summary| used.contains(image) && !summary.is_empty());
     if let Some(summary) = record.images.get(image) {
-        check(view, service, summary)?;
+        check(service, summary)?;
     }
     if record.images.is_empty() {
         return Ok(view.remove_record::<ServiceTriggers>(&key));
@@ -69,13 +69,13 @@ fn record(view: &View, service: &Service, found: Option<TriggerSummary>) -> Resu
     Ok((before != Some(&record)).then(|| view.put_record(&key, stack, &record)))
 }
 
-fn check(view: &View, service: &Service, summary: &TriggerSummary) -> Result<()> {
+fn check(service: &Service, summary: &TriggerSummary) -> Result<()> {
     let name = &service.spec.name;
     if service.spec.mode.is_job() {
         let message = format!("service {name}: an app that waits for events cannot run as a job");
         return Err(Error::invalid(message).hint("set the mode to `replicated` or `global`"));
     }
-    if summary.has_messages() && view.service_settings(service).scale_to_zero.is_some() {
+    if summary.has_messages() && service.scale_to_zero().is_some() {
         let message = format!(
             "service {name} cannot scale to zero: without a task, its Redis and MQTT triggers \
              receive no message that could wake it"
@@ -105,7 +105,7 @@ pub(crate) fn grant(view: &View, task: &Task) -> Option<TriggerGrant> {
     let key = task.service.to_string();
     view.get::<ServiceTriggers>(&key)?.of_task(view, task)?;
     let settings = view.task_settings(task)?;
-    let sleeps = crate::query::tasks::sleeps(&view.service_settings(view.service(task.service)?));
+    let sleeps = crate::query::tasks::sleeps(view.service(task.service)?);
     let mut grant = TriggerGrant {
         delivers_to_all: settings.options.delivers_to_all,
         attempts: settings.options.message_attempts.unwrap_or(TriggerGrant::ATTEMPTS_DEFAULT),

@@ -175,7 +175,7 @@ impl Inner {
 /// Each visitor owns a copy of the starter's secrets, and could mount it or send it elsewhere.
 fn check_secrets(stack: &StackRequest) -> Result<Option<String>> {
     let fix = "lend an API key with `skep invite create --upstream` instead";
-    if stack.services.iter().any(|spec| spec.labels.contains_key(skep_api::Upstream::LABEL)) {
+    if stack.services.iter().any(|spec| spec.has_option(skep_api::Upstream::LABEL)) {
         let message = "a starter cannot have `upstreams`, because visitors would own their secrets";
         return Err(Error::invalid(message).hint(fix));
     }
@@ -186,7 +186,7 @@ fn check_secrets(stack: &StackRequest) -> Result<Option<String>> {
 /// Routes `host` to the only service that publishes a port, or else to the only HTTP handler, unless
 /// the starter has routes of its own. Returns a warning if there is no such service.
 fn add_route(services: &mut [ServiceSpec], handlers: &[usize], host: String) -> Option<String> {
-    if services.iter().any(|spec| spec.labels.contains_key(RouteSpec::LABEL)) {
+    if services.iter().any(|spec| spec.has_option(RouteSpec::LABEL)) {
         return None;
     }
     let publishes = |index: &usize| !services[*index].endpoint.ports.is_empty();

@@ -44,10 +44,10 @@ pub(crate) fn note(view: &View, changes: &mut Vec<Change>, author: Author) {
     for index in (0..changes.len()).rev() {
         let Change::Update(Object::Service(next)) = &changes[index] else { continue };
         let Some(stored) = view.service(next.id) else { continue };
-        let [old, new] = [&stored.spec, &next.spec].map(|spec| spec.labels.get(RouteSpec::LABEL));
+        let is_same = stored.spec.has_same_routes_text(&next.spec);
         let known = view.get_by_id::<RetainedRoutes>(next.id);
         if stored.spec == next.spec
-            || (old == new && known.is_none() && !has_stale_label(view, stored))
+            || (is_same && known.is_none() && !has_stale_label(view, stored))
         {
             continue;
         }
@@ -342,9 +342,8 @@ fn protection(route: &RouteSpec) -> (Option<&BasicAuth>, Option<&ClientNetworks>
 /// Whether a spec that the service still keeps has other routes than the current one.
 fn has_stale_label(view: &View, service: &Service) -> bool {
     let history = service.history.iter().map(|revision| &revision.spec);
-    let current = service.spec.labels.get(RouteSpec::LABEL);
     let mut specs = view.specs_of(service.id).chain(history);
-    specs.any(|spec| spec.labels.get(RouteSpec::LABEL) != current)
+    specs.any(|spec| !spec.has_same_routes_text(&service.spec))
 }
 
 fn has_outdated(view: &View, service: &Service) -> bool {

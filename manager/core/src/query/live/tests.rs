@@ -26,7 +26,7 @@ fn after(swarm: &mut Cluster, script: &str) -> String {
     swarm.store = Store::restore(swarm.view().snapshot()).unwrap();
     swarm.run("lead\nrun");
     let (view, web) = (swarm.view(), web(swarm));
-    let slots = (1..=view.replicas(&web).unwrap()).map(|slot| {
+    let slots = (1..=web.replicas().unwrap()).map(|slot| {
         let mut tasks = view.tasks_in(web.id, Slot::Number(slot));
         let task = tasks.find(|it| it.is_wanted() && it.status.state == TaskState::Running)?;
         let grant = grant(&view, task)?;

@@ -30,7 +30,7 @@ fn web(swarm: &Cluster) -> Service {
 fn after(swarm: &mut Cluster, script: &str) -> String {
     swarm.run(&format!("{script}\nrun\nlead\nrun"));
     let (view, web) = (swarm.view(), web(swarm));
-    let slots: Vec<_> = match view.replicas(&web) {
+    let slots: Vec<_> = match web.replicas() {
         Some(replicas) => (1..=replicas).map(Slot::Number).collect(),
         None => (1..=view.nodes_len()).map(|n| swarm.slot(&format!("n{n}"))).collect(),
     };

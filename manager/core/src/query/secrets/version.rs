@@ -21,14 +21,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
     ComponentSpec, Meta, OrderBy, STACK_LABEL, ServiceOptions, ServiceSpec, TEMPLATE_DRIVER_LABEL,
-    Time,
+    Time, VERSION_OF_LABEL,
 };
 
 use crate::query::live::live_versions;
 use crate::state::{Key, View};
-
-/// The label that holds the name of a version's first version.
-const VERSION_OF_LABEL: &str = "skep.version_of";
 
 /// A current or former version of a secret or config.
 #[derive(Debug, Clone)]

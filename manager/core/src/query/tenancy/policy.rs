@@ -173,9 +173,9 @@ impl Check<'_> {
 
     fn egress(&self) -> Result<()> {
         let ceiling = self.tenant.policy.egress_ceiling();
-        let label = |key: &str| self.spec.labels.get(key).map_or("", String::as_str);
+        let text = self.spec.labels.get(ServiceOptions::EGRESS).map_or("", String::as_str);
         let server = skep_api::ExternalServer::of(self.spec).unwrap_or_default().destinations();
-        for to in [Destination::parse_list(label(ServiceOptions::EGRESS))?, server].concat() {
+        for to in [Destination::parse_list(text)?, server].concat() {
             if !ceiling.iter().any(|max| max.intersect(&to).as_ref() == Some(&to)) {
                 return Err(self.denied_by("egress", &format!("egress to {to}")));
             }

@@ -31,7 +31,7 @@ pub(super) fn items(view: &View, service: &Service) -> Vec<AssignmentItem> {
     let tasks = routed_tasks(view, service).collect();
     let mut backend =
         RouteBackend::from(route::port_route(view, service, &PortConfig::default(), tasks));
-    backend.scales_to_zero = view.service_settings(service).scale_to_zero.is_some();
+    backend.scales_to_zero = service.scale_to_zero().is_some();
     let mut items = places(view, backend.nodes().collect::<BTreeSet<_>>());
     items.push(AssignmentItem::Backend(Arc::new(backend)));
     match routes.routes.iter().any(RouteSpec::has_options) {

@@ -142,7 +142,7 @@ pub(super) fn port_route(
         balance: balance(view),
         wait: settings.options.wait_for_task,
         proxy_protocol: settings.options.proxy_protocol,
-        sleeps: sleeps(&settings),
+        sleeps: sleeps(service),
         tasks,
     }
 }
@@ -184,7 +184,7 @@ fn named_service(view: &View, service: &Service, network: Id<Network>) -> NamedS
         names,
         stack: settings.stack.clone(),
         vip: vips.into_iter().find(|vip| vip.network == network).map(|vip| vip.addr),
-        sleeps: sleeps(&settings),
+        sleeps: sleeps(service),
         tasks: tasks.collect(),
     }
 }

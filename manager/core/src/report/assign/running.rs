@@ -71,8 +71,7 @@ pub(super) fn complete(view: &View, task: &Task, mut grant: Grant) -> Option<Gra
     grant.deny_wasi_0_3 = view
         .service(task.service)
         .is_some_and(|service| denies_wasi_0_3(view, swarm.wasi_0_3, service, workload));
-    let policy =
-        view.service(task.service).and_then(|service| view.service_settings(service).autoscale);
+    let policy = view.service(task.service).and_then(|service| service.spec.autoscale());
     let on_cpu = policy.filter(|policy| policy.metric == LoadMetric::Cpu);
     grant.autoscale_nano_cpus = on_cpu.map(|policy| policy.target);
     Some(grant)
@@ -97,6 +96,6 @@ fn is_only_replica(view: &View, task: &Task) -> bool {
         // It runs beside the tasks of its service.
         _ if view.service_settings(service).command_of.is_some() => false,
         Mode::ReplicatedJob { max_concurrent, .. } => max_concurrent == 1,
-        _ => view.replicas(service).is_some_and(|replicas| replicas <= 1),
+        _ => service.replicas().is_some_and(|replicas| replicas <= 1),
     })
 }

@@ -14,7 +14,7 @@ pub(super) fn problems(view: &View) -> impl Iterator<Item = Problem> {
     view.all::<FailingCron>().filter_map(move |(key, record)| {
         let trigger = first_current(view, key, record)?;
         let service = view.service(key.parse().ok()?)?;
-        if replicas_wanted(view, service) == 0 && !view.is_asleep(service) {
+        if replicas_wanted(view, service) == 0 && !service.is_asleep() {
             return None;
         }
         let CronTrigger { component, expression, .. } = trigger;

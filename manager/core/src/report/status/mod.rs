@@ -39,7 +39,7 @@ pub fn service_status(view: &View, service: &Service) -> ServiceStatus {
         to_complete += u64::from(desired == TaskState::Complete && seen != TaskState::Complete);
     }
     status.desired = match service.spec.mode {
-        Mode::Replicated { replicas } => view.replicas(service).unwrap_or(replicas),
+        Mode::Replicated { replicas } => service.replicas().unwrap_or(replicas),
         Mode::ReplicatedJob { .. } if view.service_settings(service).is_scheduled => {
             view.at_work(service.id)
         }

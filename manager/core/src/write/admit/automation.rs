@@ -15,8 +15,8 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     crate::write::admit::docker_api::check_spec(view, spec)?;
     super::external::check(spec)?;
     super::update_guard::check(view, spec)?;
-    if let Some(text) = spec.labels.get(Schedule::LABEL) {
-        check_schedule(view, spec, &Schedule::parse(text)?)?;
+    if let Some(schedule) = &spec.options().schedule {
+        check_schedule(view, spec, schedule)?;
     }
     if let Some(policy) = Autoscale::of(spec)? {
         check_autoscale(spec, &policy)?;
@@ -28,8 +28,8 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     if spec.options().runs_before_update {
         check_unscheduled(spec)?;
     }
-    if let Some(text) = spec.labels.get(LlmEndpoint::LABEL) {
-        check_llm_token(spec, &LlmEndpoint::parse(text)?)?;
+    if let Some(endpoint) = &spec.options().llm {
+        check_llm_token(spec, endpoint)?;
     }
     Ok(())
 }

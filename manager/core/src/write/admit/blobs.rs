@@ -103,7 +103,7 @@ pub(crate) fn stays_on_one_node(view: &View, spec: &ServiceSpec) -> bool {
         _ => false,
     };
     mount(spec).is_some_and(is_shared)
-        && !spec.labels.contains_key(BlobBucket::LABEL)
+        && spec.options().blobs.is_none()
         && matches!(spec.mode, Mode::Replicated { .. } | Mode::ReplicatedJob { .. })
         && spec.task.placement.max_replicas == 0
         && view.compat() == skep_api::Compat::Skep
@@ -111,9 +111,9 @@ pub(crate) fn stays_on_one_node(view: &View, spec: &ServiceSpec) -> bool {
 
 /// Why a task may not find a blob that another has stored.
 fn risk(view: &View, spec: &ServiceSpec) -> Option<String> {
-    let mount = mount(spec).filter(|_| !spec.labels.contains_key(BlobBucket::LABEL))?;
-    let has_several = !matches!(spec.mode, Mode::Replicated { replicas: 0 | 1 })
-        || spec.labels.contains_key(skep_api::Autoscale::LABEL);
+    let mount = mount(spec).filter(|_| spec.options().blobs.is_none())?;
+    let has_several =
+        !matches!(spec.mode, Mode::Replicated { replicas: 0 | 1 }) || spec.autoscale().is_some();
     let spreads = has_several && view.nodes().filter(|node| all_hold(spec, node)).count() > 1;
     // Replicas that an earlier release has spread stay with their own volumes.
     let is_spread = || {

@@ -42,7 +42,7 @@ pub fn may_expose_files(spec: &ServiceSpec) -> bool {
     let targets = Targets::of(spec);
     !targets.volumes.is_empty()
         || targets.files().next().is_some()
-        || spec.labels.contains_key(FileExposure::LABEL)
+        || spec.has_option(FileExposure::LABEL)
 }
 
 /// The paths of a service's templated configs that include a secret. The configs that are `deployed`

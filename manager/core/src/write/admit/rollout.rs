@@ -295,7 +295,7 @@ fn has_run(view: &View, service: &Service) -> bool {
     let follows_another = |task: &skep_api::Task| {
         task.origin == Origin::Move || (task.origin == Origin::Fill && task.start_after.is_some())
     };
-    view.is_asleep(service)
+    service.is_asleep()
         || tasks.any(|task| {
             task.status.started_at.is_some()
                 || task.status.exit.is_some()

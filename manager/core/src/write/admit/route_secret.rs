@@ -20,7 +20,7 @@ pub(crate) fn admit_route_secrets(
 ) -> Result<()> {
     let is_relevant = |change: &Change| match change {
         Change::Create(Object::Service(service)) | Change::Update(Object::Service(service)) => {
-            service.spec.labels.contains_key(RouteSpec::LABEL)
+            service.spec.has_option(RouteSpec::LABEL)
         }
         Change::Create(Object::Secret(_))
         | Change::Update(Object::Secret(_))

@@ -47,7 +47,7 @@ impl StreamTarget {
     /// load only of services that it has a port, a name or a trigger for.
     pub fn keep_awake(&self, swarm: &View, now: Time) -> Option<Change> {
         let service = swarm.service(swarm.task(self.task)?.service)?;
-        let idle = swarm.service_settings(service).scale_to_zero?.idle;
+        let idle = service.scale_to_zero()?.idle;
         // A newer record may stand for more load than this.
         if service.demand.is_some_and(|recorded| now.since(recorded.at) < idle / 2) {
             return None;
@@ -183,11 +183,11 @@ pub fn wake_for_stream(swarm: &View, request: StreamRequest<'_>) -> Option<Vec<C
     let (service, only) = find(&own, request.target).ok()?;
     let mut tasks = swarm.tasks_of(service.id);
     let runs = tasks.any(|task| task.is_wanted() && task.status.state == TaskState::Running);
-    if runs || only.is_some() || swarm.service_settings(service).scale_to_zero.is_none() {
+    if runs || only.is_some() || service.scale_to_zero().is_none() {
         return None;
     }
     let wake = Change::ServiceDemand { service: service.id, tasks: 1 };
-    Some(Vec::from_iter(swarm.is_asleep(service).then_some(wake)))
+    Some(Vec::from_iter(service.is_asleep().then_some(wake)))
 }
 
 /// Checks the command of an `exec`.

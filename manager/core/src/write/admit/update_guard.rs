@@ -11,7 +11,7 @@ use crate::query::updates::replaces_tasks;
 use crate::state::{Change, Readiness, UpdateOverride, View, not_found};
 
 pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
-    let window = spec.labels.get(UpdateWindow::LABEL).map(|_| UpdateWindow::LABEL);
+    let window = spec.has_option(UpdateWindow::LABEL).then_some(UpdateWindow::LABEL);
     let lock = spec.options().update_lock.map(|_| UpdateGuard::LOCK_LABEL);
     let Some(label) = window.or(lock) else { return Ok(()) };
     let (rule, hint) = if spec.mode.is_job() {

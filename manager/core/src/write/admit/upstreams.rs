@@ -16,9 +16,7 @@ pub(crate) fn admit_upstreams(view: &View, changes: &[Change]) -> Result<()> {
     for change in changes {
         match change {
             Change::Create(object) | Change::Update(object) => match object {
-                Object::Service(it) if it.spec.labels.contains_key(Upstream::LABEL) => {
-                    services.push(it)
-                }
+                Object::Service(it) if it.spec.has_option(Upstream::LABEL) => services.push(it),
                 Object::Secret(_) | Object::Access(_) => affects_secrets = true,
                 other => affects_secrets |= other.is_record::<Tenant>(),
             },

@@ -40,9 +40,11 @@ pub fn volume_use(view: &View, node: Id<Node>, name: &str) -> VolumeUse {
     // The record answers for most volumes, without reading every service.
     let names = [name.to_owned()].into();
     let slots = view.volume(name, node.id).map(|it| it.slots.clone()).unwrap_or_default();
-    if slots.keys().filter_map(|key| User::of(view, key, &names)).any(|it| {
-        !is_stopped(view, it.service) && source_of(view, &it.service.spec, name).is_some()
-    }) {
+    if slots
+        .keys()
+        .filter_map(|key| User::of(view, key, &names))
+        .any(|it| !is_stopped(it.service) && source_of(view, &it.service.spec, name).is_some())
+    {
         return VolumeUse::InUse;
     }
     match Choice::new(view, node).of(name.to_owned()) {
@@ -53,7 +55,7 @@ pub fn volume_use(view: &View, node: Id<Node>, name: &str) -> VolumeUse {
     let is_ending = |task: &&Task| {
         !task.status.state.is_terminal()
             && (task.desired > TaskState::Running
-                || view.service(task.service).is_none_or(|service| is_stopped(view, service)))
+                || view.service(task.service).is_none_or(|service| is_stopped(service)))
     };
     let mut specs = view.tasks_on(node.id).filter(is_ending).filter_map(|task| view.spec_of(task));
     match specs.any(|spec| source_of(view, spec, name).is_some()) {
@@ -63,10 +65,9 @@ pub fn volume_use(view: &View, node: Id<Node>, name: &str) -> VolumeUse {
 }
 
 fn is_in_use(view: &View, volume: &ChosenVolume) -> bool {
-    volume.users.iter().filter_map(|id| view.service(*id)).any(|it| !is_stopped(view, it))
+    volume.users.iter().filter_map(|id| view.service(*id)).any(|it| !is_stopped(it))
 }
 
-fn is_stopped(view: &View, service: &Service) -> bool {
-    matches!(service.spec.mode, Mode::Replicated { replicas: 0 })
-        && view.replicas(service) == Some(0)
+fn is_stopped(service: &Service) -> bool {
+    matches!(service.spec.mode, Mode::Replicated { replicas: 0 }) && service.replicas() == Some(0)
 }

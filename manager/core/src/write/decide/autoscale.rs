@@ -26,20 +26,19 @@ const STEP_DIVISOR: u64 = 4;
 /// The change for a service whose tasks use `cpu` in all, if it autoscales on CPU.
 pub fn cpu_demand(view: &View, service: Id<Service>, cpu: NanoCpus, now: Time) -> Option<Change> {
     // Tasks that are stopping do not wake a service.
-    let service = view.service(service).filter(|service| !view.is_asleep(service))?;
-    let policy = view.service_settings(service).autoscale?;
-    on_load(view, service, &policy, (LoadMetric::Cpu, cpu.0), now)
+    let service = view.service(service).filter(|service| !service.is_asleep())?;
+    let policy = service.spec.autoscale()?;
+    on_load(service, &policy, (LoadMetric::Cpu, cpu.0), now)
 }
 
 /// The change that a load report leads to.
 pub(super) fn on_load(
-    view: &View,
     service: &Service,
     policy: &Autoscale,
     (metric, load): (LoadMetric, u64),
     now: Time,
 ) -> Option<Change> {
-    let tasks = view.replicas(service)?;
+    let tasks = service.replicas()?;
     let needed = if metric == policy.metric { load.div_ceil(policy.target) } else { 0 };
     let needed = needed.clamp(policy.floor(), policy.max);
     if needed > tasks {
@@ -48,10 +47,7 @@ pub(super) fn on_load(
     let valid_for = if tasks > policy.floor() {
         (needed > step_down(policy, tasks)).then_some(policy.scale_down_delay)?
     } else {
-        view.service_settings(service)
-            .scale_to_zero
-            .filter(|_| metric == LoadMetric::Requests)?
-            .idle
+        service.scale_to_zero().filter(|_| metric == LoadMetric::Requests)?.idle
     };
     let recorded = service.demand.unwrap_or_default();
     (now.since(recorded.at) >= valid_for / RECORDS_PER_PERIOD).then(|| set_demand(service, tasks))
@@ -73,16 +69,15 @@ pub(super) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
 }
 
 /// Why a service went from `old` tasks to its present count.
-pub(crate) fn reason(view: &View, service: &Service, old: u64) -> Option<String> {
-    let settings = view.service_settings(service);
-    let new = view.replicas(service).filter(|new| *new != old)?;
+pub(crate) fn reason(service: &Service, old: u64) -> Option<String> {
+    let new = service.replicas().filter(|new| *new != old)?;
     if new == 0 {
-        return Some(format!("no traffic for {}", format_duration(settings.scale_to_zero?.idle)));
+        return Some(format!("no traffic for {}", format_duration(service.scale_to_zero()?.idle)));
     }
     if old == 0 {
         return Some("a client is waiting".to_owned());
     }
-    let Some(policy) = settings.autoscale else {
+    let Some(policy) = service.spec.autoscale() else {
         let relation = if new > old { "exceed" } else { "are below" };
         return Some(format!("requests in flight {relation} the tasks' max_concurrency"));
     };
@@ -103,8 +98,8 @@ pub(crate) fn reason(view: &View, service: &Service, old: u64) -> Option<String>
 /// The next step down of each service that has one, and its time.
 fn steps(view: &View) -> impl Iterator<Item = (Time, Change)> {
     view.autoscaled().filter_map(|service| {
-        let policy = view.service_settings(service).autoscale?;
-        let tasks = view.replicas(service).filter(|tasks| *tasks > policy.floor())?;
+        let policy = service.spec.autoscale()?;
+        let tasks = service.replicas().filter(|tasks| *tasks > policy.floor())?;
         let update = service.update_state();
         let awaits_promotion = Rollout::staged(view, service).is_some_and(|record| record.passed);
         // A held node reports no load.

@@ -20,7 +20,7 @@ pub(super) const WAITING_MAX: usize = 1_000;
 
 /// How many more slots of a service may get their first task now.
 pub(super) fn room(view: &View, service: &Service) -> usize {
-    if !is_large(view, service) {
+    if !is_large(service) {
         return PASS_CHANGES_MAX;
     }
     let placed: u64 = view.spread_of(service.id).map(|(_, tasks)| tasks).sum();
@@ -30,7 +30,7 @@ pub(super) fn room(view: &View, service: &Service) -> usize {
 
 /// The waiting tasks that give way to the current version, given that slots are left.
 pub(super) fn superseded<'a>(view: &'a View, service: &'a Service) -> Vec<&'a Task> {
-    if !is_large(view, service)
+    if !is_large(service)
         || Rollout::holding(view, service).is_some()
         || depends_on::is_closed(view, service)
     {
@@ -53,7 +53,7 @@ pub(super) fn mark_relieved(view: &View, changes: &[Change], left: &mut Dirty) {
         {
             marked = Some(service.id);
             match service.job {
-                _ if !is_large(view, service) => {}
+                _ if !is_large(service) => {}
                 Some(_) => left.slots.extend([(service.id, task.slot)]),
                 None => left.services.extend([service.id]),
             }
@@ -66,15 +66,15 @@ pub(crate) fn describe(view: &View, service: &Service) -> Option<String> {
     let tasks =
         Vec::from_iter(view.tasks_of(service.id).filter(|task| task.desired < TaskState::Remove));
     let slots = tasks.chunk_by(|a, b| a.slot == b.slot).count() as u64;
-    let left = view.replicas(service)?.saturating_sub(slots);
+    let left = service.replicas()?.saturating_sub(slots);
     (left > 0 && room(view, service) == 0)
         .then(|| format!("{left} more replicas get a task as the waiting ones are placed"))
 }
 
-fn is_large(view: &View, service: &Service) -> bool {
+fn is_large(service: &Service) -> bool {
     let tasks = match service.spec.mode {
         Mode::ReplicatedJob { max_concurrent, .. } => Some(max_concurrent),
-        _ => view.replicas(service),
+        _ => service.replicas(),
     };
     tasks.is_some_and(|tasks| tasks > WAITING_MAX as u64)
 }

@@ -95,7 +95,7 @@ fn unplaced(
         failure
     };
     let nodes = view.summaries();
-    let left = match view.replicas(service) {
+    let left = match service.replicas() {
         None => {
             let own = tasks
                 .iter()

@@ -519,7 +519,7 @@ fn service(
         None => replicated::remove_all(view, id),
         Some(service) => match service.spec.mode {
             Mode::Replicated { replicas } => {
-                let replicas = view.replicas(service).unwrap_or(replicas);
+                let replicas = service.replicas().unwrap_or(replicas);
                 replicated::reconcile(view, service, (replicas, is_busy), now, ids)
             }
             Mode::Global => global::reconcile(view, service, now, ids),

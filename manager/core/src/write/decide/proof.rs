@@ -120,7 +120,7 @@ pub(crate) fn obstacle(view: &View, service: &Service, now: Time) -> Option<Stri
     if Rollout::of(view, service).is_some_and(|it| it.requests.has_suspects()) {
         return None;
     }
-    let why = match view.replicas(service) {
+    let why = match service.replicas() {
         Some(0) => "the service is scaled to 0",
         _ if pin::all(view).any(|pin| pin.service == service.id) => {
             "its nodes are pinned or offline"
@@ -160,7 +160,7 @@ impl<'a> Evidence<'a> {
         let is_owed = is_owed(view, service);
         let status = service.update_status.as_ref().filter(|status| {
             let waits_for_replicas = is_owed && status.state == UpdateState::Updating;
-            is_required(view) && (view.replicas(service) != Some(0) || waits_for_replicas)
+            is_required(view) && (service.replicas() != Some(0) || waits_for_replicas)
         });
         let Some(status) = status else {
             return Self { proven_at: Some(Time::ZERO), ..Self::default() };

@@ -83,7 +83,7 @@ fn may_move(view: &View, service: &Service) -> bool {
 
 /// Whether each slot has one running task of the current spec, and no other task is left on a node.
 fn is_settled(view: &View, service: &Service) -> bool {
-    let Some(replicas) = view.replicas(service) else { return false };
+    let Some(replicas) = service.replicas() else { return false };
     let outdated = Outdated::new(view, service);
     let mut slots = 0;
     let mut before: Option<Slot> = None;

@@ -40,12 +40,11 @@ pub const RETURN_PERIODS: u32 = 6;
 /// ones. `None` if there is nothing new to record, or the service does not scale with its load.
 pub fn demand(view: &View, service: Id<Service>, open: u64, now: Time) -> Option<Change> {
     let service = view.service(service)?;
-    let settings = view.service_settings(service);
-    if let Some(policy) = settings.autoscale {
-        return autoscale::on_load(view, service, &policy, (LoadMetric::Requests, open), now);
+    if let Some(policy) = service.spec.autoscale() {
+        return autoscale::on_load(service, &policy, (LoadMetric::Requests, open), now);
     }
-    let scale = settings.scale_to_zero?;
-    let per_task = match settings.options.max_concurrency {
+    let scale = service.scale_to_zero()?;
+    let per_task = match service.spec.options().max_concurrency {
         0 => OPEN_DEFAULT,
         stated => stated,
     };
@@ -107,11 +106,10 @@ fn sleeps_at(view: &View, service: &Service) -> Option<Time> {
     if held::has_task_of(view, service) {
         return None;
     }
-    let settings = view.service_settings(service);
-    let scale = settings.scale_to_zero?;
+    let scale = service.scale_to_zero()?;
     let is_settled = service.update_state().is_none_or(UpdateState::is_over);
-    let tasks = view.replicas(service)?;
-    let is_scaled_up = settings.autoscale.is_some_and(|policy| tasks > policy.floor());
+    let tasks = service.replicas()?;
+    let is_scaled_up = service.spec.autoscale().is_some_and(|policy| tasks > policy.floor());
     if !is_settled || tasks == 0 || is_scaled_up {
         return None;
     }

@@ -113,7 +113,7 @@ pub(super) struct Surveyor<'a, 'b> {
 impl<'a> Surveyor<'a, '_> {
     pub(super) fn survey(&self, now: Time) -> Survey<'a> {
         let rows = self.rows(now);
-        let total = self.view.replicas(self.service).unwrap_or(rows.len() as u64);
+        let total = self.service.replicas().unwrap_or(rows.len() as u64);
         let opened_at = self.record.opened_at;
         let is_earlier = |row: &&Row<'_>| row.joined_at.is_some_and(|at| at < opened_at);
         let earlier = rows.iter().filter(is_earlier).count() as u64;

@@ -45,7 +45,7 @@ struct Triggered<'a> {
 pub(super) fn wake(view: &View, now: Time) -> Vec<Change> {
     let date = view.date(now);
     let is_due = |of: &Triggered<'_>| of.next_runs().any(|(_, next)| next <= date);
-    let woken = services(view).filter(|of| is_due(of) && view.is_asleep(of.service));
+    let woken = services(view).filter(|of| is_due(of) && of.service.is_asleep());
     woken.map(|of| set_demand(of.service, 1)).collect()
 }
 
@@ -87,7 +87,7 @@ pub(super) fn reconcile(view: &View, now: Time) -> Vec<Change> {
 /// When the next run is due that a task can take, or that wakes its service.
 pub(super) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     let next = services(view).filter_map(|of| {
-        let is_asleep = view.is_asleep(of.service);
+        let is_asleep = of.service.is_asleep();
         let runs =
             of.next_runs().filter(|(trigger, _)| is_asleep || of.runner(trigger, None).is_some());
         runs.map(|(_, next)| next).min()

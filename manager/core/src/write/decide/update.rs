@@ -63,8 +63,7 @@ pub(crate) fn begin(view: &View, service: &Service, now: Time) -> Vec<Change> {
     }
     // Without tasks, only the status of an update shows that a spec got past its migrations.
     let migrates = !migration::of(view, service).is_empty()
-        && (depends_on::is_pending(view, service)
-            || view.service_settings(service).scale_to_zero.is_some());
+        && (depends_on::is_pending(view, service) || service.scale_to_zero().is_some());
     if is_first && !migrates {
         return Vec::new();
     }
@@ -360,7 +359,8 @@ fn after_failures(
     let findings = &Rollout::of(view, service).filter(|_| is_judged)?.requests;
     let (slots, requests) = findings.failures();
     let new = || {
-        view.replicas(service)
+        service
+            .replicas()
             .unwrap_or(view.tasks_of(service.id).filter(|it| it.is_wanted()).count() as u64)
     };
     if slots > 0 && policy.is_too_much_of(slots, new()) {
@@ -391,7 +391,7 @@ pub(super) fn disconnected(
     service: &Service,
     outdated: &Outdated<'_>,
 ) -> Option<UpdateReason> {
-    view.replicas(service)?;
+    service.replicas()?;
     let all = targets::migration::may_wait(view, service).then(|| view.tasks_of(service.id));
     let unmigrated = all.into_iter().flatten().filter(|task| {
         task.is_wanted()

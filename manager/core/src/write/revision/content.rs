@@ -35,7 +35,7 @@ impl RevisionSpec {
         }
         let mut routes = spec.options().routes.clone();
         routes.iter_mut().for_each(|route| route.maintenance = None);
-        set_maintenance(&mut spec, &routes);
+        spec.set_maintenance(&routes);
         Self { spec, login }
     }
 
@@ -89,7 +89,7 @@ impl RevisionSpec {
         if let [Mode::Replicated { .. }, Mode::Replicated { .. }] = [spec.mode, service.spec.mode] {
             spec.mode = service.spec.mode;
         }
-        set_maintenance(&mut spec, view.declared_routes(service.id));
+        spec.set_maintenance(view.declared_routes(service.id));
         spec.task.force_update = service.spec.task.force_update;
         let mut running =
             [Some(&service.spec), previous_spec(view, service), service.previous.as_ref()]
@@ -109,12 +109,4 @@ impl RevisionSpec {
 pub(super) fn hash(value: &impl Serialize) -> String {
     let hash = Sha256::digest(serde_json::to_vec(value).expect("all map keys are strings"));
     format!("{:032x}", u128::from_be_bytes(std::array::from_fn(|index| hash[index])))
-}
-
-fn set_maintenance(spec: &mut ServiceSpec, models: &[RouteSpec]) {
-    if let Some(label) = spec.labels.get_mut(RouteSpec::LABEL)
-        && let Some(switched) = RouteSpec::label_with_maintenance(label, models)
-    {
-        *label = switched;
-    }
 }

@@ -42,7 +42,7 @@ pub(crate) fn warning(spec: &ServiceSpec) -> Option<String> {
         return None;
     }
     let start = format!("service {}: Traefik labels have no effect", spec.name);
-    if spec.labels.contains_key(RouteSpec::LABEL) {
+    if spec.has_option(RouteSpec::LABEL) {
         return Some(format!("{start}, including their middlewares; only its routes apply"));
     }
     if labels.get("enable").is_some_and(|it| it.eq_ignore_ascii_case("false")) {
