@@ -159,6 +159,7 @@ impl World {
             description: Some((&description()).into()),
             addr: "192.0.2.1".to_owned(),
             mesh_port: 7946,
+            start_id: 0,
         };
         let mut messages = self.dispatcher_to(node).session(request).await?.into_inner();
         let first = messages.message().await?.expect("a first message");

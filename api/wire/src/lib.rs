@@ -17,7 +17,6 @@ mod event_filters;
 mod field;
 mod grant;
 mod image;
-mod log_source;
 pub mod mesh_ping;
 mod needs;
 mod node_job;
@@ -42,7 +41,6 @@ mod volume_report;
 pub use error::WireError;
 pub use event_filters::EventFilters;
 pub use field::nanos;
-pub use log_source::LogSource;
 pub use needs::dependents;
 pub use node_job::Job;
 pub use packed::{SharedItem, Unpacker};
@@ -86,6 +84,3 @@ pub const STORE_DATA_BYTES_MAX: usize = 9 * 1024 * 1024;
 /// The largest response that a client accepts: all that gRPC can frame. A list or a node's
 /// assignments come in one message, whose size follows the swarm's state.
 pub const ANSWER_BYTES_MAX: usize = u32::MAX as usize;
-
-/// The metadata key of a `Broker.Publish` call that says why the node sends no lines.
-pub const LOG_REFUSAL_KEY: &str = "skep-log-refusal-bin";

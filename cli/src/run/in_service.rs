@@ -67,9 +67,9 @@ async fn begin(client: &Client, args: args::ServiceRun) -> CliResult<(Call, Stri
     start.stdin_is_terminal = io::stdin().is_terminal();
     start.stdout_is_terminal = io::stdout().is_terminal();
     start.stderr_is_terminal = io::stderr().is_terminal();
-    let call = args.invoke.clone().map(String::into_bytes);
+    start.invoke = args.invoke;
     let (to, mut queued) = mpsc::unbounded_channel();
-    send(&to, |first| (first.start, first.data) = (Some(start), call));
+    send(&to, |first| first.start = Some(start));
     let sent = stream::poll_fn(move |context| queued.poll_recv(context));
     let mut from = client.tasks().run_command(sent).await?.into_inner();
     let created = from.message().await?.ok_or_else(disconnected)?;

@@ -21,7 +21,7 @@ use skep_api::{Error, ErrorKind};
 use skep_raft::codec::{
     append_response_from_pb, log_id_to_pb, snapshot_meta_to_pb, vote_response_from_pb, vote_to_pb,
 };
-use skep_raft::{DiskFault, Failure, Host, LogId, PingReply, Progress, Vote};
+use skep_raft::{Failure, Host, LogId, Progress, Vote};
 use skep_wire::pb;
 use tokio::time::Instant;
 
@@ -50,12 +50,11 @@ pub(crate) struct GroupHost {
 
 #[async_trait]
 impl Host for GroupHost {
-    async fn ping(&self, addr: &str, request: pb::PingRequest) -> skep_api::Result<PingReply> {
+    async fn ping(&self, addr: &str, request: pb::PingRequest) -> skep_api::Result<pb::PingResponse> {
         let peer = request.to;
         let response = self.links.call(addr, Call::Ping(request)).await?;
         self.faults.lock().note_peer(peer, response.is_damaged, response.lacks_room);
-        let fault = response.disk_fault.as_deref().map(DiskFault::from_name);
-        Ok(PingReply::new(need(response.ping, "ping")?, fault))
+        Ok(pb::PingResponse { disk_fault: response.disk_fault, ..need(response.ping, "ping")? })
     }
 
     async fn campaign(&self, addr: &str, request: pb::CampaignRequest) -> skep_api::Result<()> {

@@ -81,12 +81,12 @@ impl Member {
                 response.id = self.shell.id;
             }
             Call::Ping(request) => {
-                let reply = self.shell.handle_ping(request)?;
-                response.ping = Some(reply.response);
+                let mut ping = self.shell.handle_ping(request)?;
+                response.disk_fault = ping.disk_fault.take();
+                response.ping = Some(ping);
                 let faults = self.faults.lock();
                 response.is_damaged = faults.is_damaged;
                 response.lacks_room = faults.shortage.is_some();
-                response.disk_fault = reply.disk_fault.map(|fault| fault.name().to_owned());
             }
             Call::Vote(request) => response.vote = Some(self.shell.handle_vote(request).await?),
             Call::Campaign(request) => self.shell.handle_campaign(request).await?,

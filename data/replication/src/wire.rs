@@ -87,6 +87,7 @@ pub(crate) struct Response {
     pub(crate) id: u64,
     #[prost(message, optional, tag = "3")]
     pub(crate) ping: Option<pb::PingResponse>,
+    /// Taken out of `ping`, because held nodes read and write it here.
     #[prost(string, optional, tag = "4")]
     pub(crate) disk_fault: Option<String>,
     #[prost(message, optional, tag = "5")]

@@ -8,13 +8,13 @@ use skep_api::{Error, Result};
 use skep_wire::pb;
 use tokio::time::Instant;
 
-use crate::{DiskFault, Progress};
+use crate::Progress;
 
 /// A group's transport, and the state of its storage. No method may wait for the disk.
 #[async_trait]
 pub trait Host: Send + Sync + 'static {
     /// Sends a ping, without a timeout.
-    async fn ping(&self, addr: &str, request: pb::PingRequest) -> Result<PingReply>;
+    async fn ping(&self, addr: &str, request: pb::PingRequest) -> Result<pb::PingResponse>;
 
     /// Asks a member to start an election, without a timeout.
     async fn campaign(&self, addr: &str, request: pb::CampaignRequest) -> Result<()>;
@@ -39,22 +39,6 @@ pub trait ProgressStore: Clone + Send + Sync + 'static {
 
     /// Writes the queued progress, unless another write already has.
     fn flush(&self) -> impl Future<Output = std::result::Result<(), AnyError>> + Send;
-}
-
-/// A member's response to a ping.
-#[derive(Debug)]
-pub struct PingReply {
-    /// The part that every release sends.
-    pub response: pb::PingResponse,
-    /// The fault of the member's disk.
-    pub disk_fault: Option<DiskFault>,
-}
-
-impl PingReply {
-    /// Combines the parts of a reply.
-    pub fn new(response: pb::PingResponse, disk_fault: Option<DiskFault>) -> Self {
-        Self { response, disk_fault }
-    }
 }
 
 /// Why a member stops participating permanently.

@@ -38,7 +38,7 @@ use openraft::{BasicNode, RaftTypeConfig};
 
 pub use self::addresses::Addresses;
 pub use self::disk::{DiskFault, DiskMonitor, DiskOperation, STALL_LIMIT};
-pub use self::host::{Failure, Host, PingReply, ProgressStore};
+pub use self::host::{Failure, Host, ProgressStore};
 pub use self::peer_state::PeerState;
 pub use self::requests::leader_vote;
 pub use self::rollback_detection::Progress;

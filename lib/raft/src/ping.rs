@@ -7,7 +7,7 @@ use skep_api::{Error, ErrorCode, ErrorKind, Result, essential_task};
 use skep_wire::pb;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::{Failure, PingReply, Progress, RaftTypes, Shell};
+use crate::{DiskFault, Failure, Progress, RaftTypes, Shell};
 
 /// How long a ping that has timed out may still be answered. On a link that has just become slow,
 /// only such late responses can raise the timeouts.
@@ -82,12 +82,12 @@ impl<C: RaftTypes> Shell<C> {
         PingOutcome::Failed
     }
 
-    fn record_reply(&self, id: u64, sent_at: Instant, reply: PingReply) -> PingOutcome {
-        let PingReply { response, disk_fault } = reply;
+    fn record_reply(&self, id: u64, sent_at: Instant, response: pb::PingResponse) -> PingOutcome {
         if let Err(error) = self.compare_progress(id, response.own, response.yours) {
             tracing::warn!(id, %error, "cannot decode a response");
         }
         self.peers.record_response(id, sent_at, Duration::from_micros(response.link_us));
+        let disk_fault = response.disk_fault.map(|name| DiskFault::from_name(&name));
         self.peers.record_disk(id, response.full_disk_bytes, disk_fault);
         // Two members that both moved find each other through a third.
         for other in response.announced.iter().filter(|other| self.peers.is_unreachable(other.id)) {
@@ -126,7 +126,7 @@ impl<C: RaftTypes> Shell<C> {
     }
 
     /// Responds to a ping, whose sender the caller has authenticated.
-    pub fn handle_ping(&self, request: pb::PingRequest) -> Result<PingReply> {
+    pub fn handle_ping(&self, request: pb::PingRequest) -> Result<pb::PingResponse> {
         let from = request.from;
         let theirs = decode(request.own)?;
         let now = self.progress();
@@ -145,15 +145,15 @@ impl<C: RaftTypes> Shell<C> {
             self.wake_heartbeat.notify_one();
         }
         let is_heartbeat = request.heartbeat_us.is_some();
-        let response = pb::PingResponse {
+        Ok(pb::PingResponse {
             own: Some((&now).into()),
             yours: self.peers.progress_of(from).as_ref().map(Into::into),
             link_us: micros(self.peers.highest_rtt()),
             willing: request.campaign && self.would_vote(&theirs),
             announced: if is_heartbeat { Vec::new() } else { self.addresses.list() },
             full_disk_bytes: self.host.full_disk(),
-        };
-        Ok(PingReply::new(response, self.disk.fault()))
+            disk_fault: self.disk.fault().map(|fault| fault.name().to_owned()),
+        })
     }
 
     /// Whether to grant a pre-vote: this member has lost the leader and is ready to vote, and the

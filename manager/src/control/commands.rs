@@ -57,15 +57,13 @@ impl Control {
         request: Request<Streaming<pb::CommandInput>>,
     ) -> RpcResult<Messages<pb::CommandOutput>> {
         let (_, caller, mut from) = request.into_parts();
-        let pb::CommandInput { start, data, .. } = first(&mut from).await?;
-        let invoke = data.map(String::from_utf8).transpose();
-        let invoke = invoke.map_err(|_| Status::invalid_argument("the call is not UTF-8"))?;
+        let start = first(&mut from).await?.start;
         let start = start.ok_or_else(|| Status::invalid_argument("the request has no command"))?;
         let control = self.current_for_caller(&caller, "RunCommand").await?;
         let ((user, messages), (created, creation)) = (Call::new(from), oneshot::channel());
         // In a task of its own, so that the job is removed whenever the client disconnects.
         tokio::spawn(skep_api::boxed(
-            async move { control.0.run(start, invoke, user, created).await },
+            async move { control.0.run(start, user, created).await },
         ));
         let creation = creation.await.map_err(|_| Status::internal("the command was lost"))?;
         answer(creation.map(|()| messages))
@@ -87,13 +85,12 @@ impl Inner {
     async fn run(
         &self,
         start: pb::CommandStart,
-        invoke: Option<String>,
         mut user: UserCall,
         created: oneshot::Sender<Result<()>>,
     ) {
         let id = self.ids.lock().next();
         let (session, node) = self.commands.open(id);
-        let job = self.create_command(&start, invoke, id).await;
+        let job = self.create_command(&start, id).await;
         // A client that has gone is noticed below.
         let _ = created.send(job.as_ref().map(drop).map_err(Error::clone));
         let Ok(job) = job else { return };
@@ -115,7 +112,6 @@ impl Inner {
     async fn create_command(
         &self,
         start: &pb::CommandStart,
-        invoke: Option<String>,
         id: Id<Service>,
     ) -> Result<CommandJob> {
         let request = CommandRequest {
@@ -123,7 +119,7 @@ impl Inner {
             args: start.args.clone(),
             env: start.env.clone(),
             node: Some(start.node.clone()).filter(|node| !node.is_empty()),
-            invoke,
+            invoke: start.invoke.clone(),
         };
         let swarm = || self.group.reader().view();
         self.write(|view, ids| admit_command((view, &swarm()), &request, id, ids)).await

@@ -294,7 +294,7 @@ impl Inner {
     async fn open(&self, request: Request<pb::SessionRequest>) -> Result<SessionHandle> {
         let peer = peer(&request)?;
         let forwarder = crate::forward::passed_on_by(request.extensions());
-        let (headers, _, request) = request.into_parts();
+        let request = request.into_inner();
         let node: Id<Node> = request.node_id.parse().map_err(|_| removed())?;
         if node != peer.node {
             return Err(Error::new(
@@ -309,7 +309,7 @@ impl Inner {
         if self.group.reader().view().node(node).is_none() {
             return Err(absent(&self.group, node));
         }
-        self.note_request(node, &headers, &mut description);
+        self.note_request(node, request.start_id, &mut description);
         self.busy.forget(node);
         let id = self.ids.lock().next::<Session>();
         let (now, period) = (self.now(), self.period(node));

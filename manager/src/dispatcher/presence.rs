@@ -9,9 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::NodeCondition::DuplicateIdentity;
-use skep_api::membership::START_ID_HEADER;
 use skep_api::{Id, Node, NodeDescription, Time};
-use tonic::metadata::MetadataMap;
 
 use super::{Inner, timing};
 
@@ -62,11 +60,10 @@ impl Inner {
     pub(super) fn note_request(
         &self,
         node: Id<Node>,
-        headers: &MetadataMap,
+        start: u64,
         description: &mut NodeDescription,
     ) {
-        let start = headers.get(START_ID_HEADER).and_then(|it| it.to_str().ok()?.parse().ok());
-        let (start, now, quiet) = (start.unwrap_or(0), self.now(), self.quiet_time(node));
+        let (now, quiet) = (self.now(), self.quiet_time(node));
         let is_proven = self.presence.lock().entry(node).or_default().request(start, now, quiet);
         if is_proven || self.is_duplicate(node) {
             description.conditions.insert(DuplicateIdentity);

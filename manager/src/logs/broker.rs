@@ -8,7 +8,7 @@ use skep_api::{
     CollectMap, Error, ErrorKind, Id, Node, NodeState, Result, Service, Task, TaskState,
 };
 use skep_manager_core::{View, mesh_places};
-use skep_wire::{LogSource, pb};
+use skep_wire::pb::{self, LogSource};
 use tokio::sync::{mpsc, watch};
 
 use crate::load::Queue;
@@ -153,6 +153,7 @@ impl Drop for Reading {
 #[derive(Debug)]
 pub(super) struct Publisher {
     id: u64,
+    source: LogSource,
     node: Id<Node>,
     sender: mpsc::Sender<pb::LogsMessage>,
     state: Arc<Mutex<State>>,
@@ -181,7 +182,7 @@ impl Publisher {
 
     /// Tells a reader of retained logs that the node's lines end early.
     pub(super) async fn interrupt(&self, warning: String) {
-        if LogSource::of(self.id) != LogSource::ListedTasks {
+        if self.source != LogSource::ListedTasks {
             self.send(pb::LogsMessage { warnings: vec![warning], ..Default::default() }).await;
         }
     }
@@ -310,7 +311,7 @@ impl Broker {
             );
         }
         state.next += 1;
-        let id = open.scope.source.subscription(state.next);
+        let id = state.next;
         state.open.insert(id, open);
         drop(state);
         self.moved.send_replace(());
@@ -366,7 +367,7 @@ impl Broker {
             announced.push(*id);
             open.nodes.insert(node, Progress::Expected);
             let request = Some(open.request_to(node));
-            message.begin.push(pb::Subscription { id: *id, request });
+            message.begin.push(pb::Subscription { id: *id, request, source: open.scope.source.into() });
         }
         (!message.begin.is_empty() || !message.end.is_empty()).then_some(message)
     }
@@ -382,9 +383,10 @@ impl Broker {
             _ => return Err(gone()),
         }
         let sender = open.sender.clone().ok_or_else(gone)?;
+        let source = open.scope.source;
         drop(state);
         let (state, moved) = (self.state.clone(), self.moved.clone());
-        Ok(Publisher { id, node, sender, state, moved })
+        Ok(Publisher { id, source, node, sender, state, moved })
     }
 }
 

@@ -17,7 +17,8 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, Stream};
 use skep_api::{Error, ErrorKind, Id, LogGrant, Node, Result, ServiceSpec};
 use skep_manager_core::{Key, View};
-use skep_wire::{LOG_REFUSAL_KEY, LogSource, pb, to_status};
+use skep_wire::pb::{self, LogSource};
+use skep_wire::to_status;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -89,12 +90,6 @@ impl Logs {
 /// The node that calls.
 pub(crate) fn node<T>(request: &Request<T>) -> Result<Id<Node>> {
     crate::dispatcher::peer(request).map(|peer| peer.node)
-}
-
-/// The warning for the reader, if the node refuses to publish its lines.
-fn refusal<T>(view: &View, node: Id<Node>, request: &Request<T>) -> Option<String> {
-    let reason = request.metadata().get_bin(LOG_REFUSAL_KEY)?.to_bytes().ok()?;
-    Some(incomplete(view, node, &String::from_utf8_lossy(&reason)))
 }
 
 fn incomplete(view: &View, node: Id<Node>, reason: &str) -> String {
@@ -233,14 +228,12 @@ impl Logs {
         request: Request<Streaming<pb::PublishRequest>>,
     ) -> RpcResult<pb::PublishResponse> {
         let node = node(&request).map_err(|error| to_status(&error))?;
-        let mut refusal = refusal(&self.0.group.reader().view(), node, &request);
         let mut messages = request.into_inner();
         let mut publishing: Option<Publisher> = None;
+        let warning = |reason: &str| incomplete(&self.0.group.reader().view(), node, reason);
         while let Some(message) = messages.message().await.transpose() {
             if let (Err(_), Some(publisher)) = (&message, &publishing) {
-                let warning =
-                    incomplete(&self.0.group.reader().view(), node, "the connection was lost");
-                publisher.interrupt(warning).await;
+                publisher.interrupt(warning("the connection was lost")).await;
             }
             let message = message?;
             let id = message.subscription;
@@ -263,7 +256,7 @@ impl Logs {
                 volumes: volumes.collect(),
                 ways: ways.collect(),
                 usage: usage.collect(),
-                warnings: refusal.take().into_iter().collect(),
+                warnings: message.refusal.as_deref().map(warning).into_iter().collect(),
             };
             // Stop when the reader disconnects.
             if !publisher.send(message).await {

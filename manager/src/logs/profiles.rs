@@ -2,7 +2,7 @@
 
 use skep_api::{Error, ErrorKind, ExternalServer, NodeState, Result, TaskState};
 use skep_manager_core::View;
-use skep_wire::{LogSource, pb};
+use skep_wire::pb::{self, LogSource};
 use tonic::Request;
 
 use super::Logs;

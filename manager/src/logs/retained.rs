@@ -11,7 +11,7 @@ use futures_util::stream::{self, Stream};
 use futures_util::{StreamExt, future};
 use skep_api::{Error, ErrorKind, Id, Node, NodeState, Result, Service};
 use skep_manager_core::View;
-use skep_wire::{LogSource, pb};
+use skep_wire::pb::{self, LogSource};
 use tonic::Request;
 
 use super::broker::{Scope, ids};

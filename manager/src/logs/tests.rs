@@ -5,7 +5,7 @@ use skep_api::{
     ServiceSpec, Slot, Task, TaskState, TaskStatus, Time,
 };
 use skep_manager_core::{Change, Entry, Object, Store, View};
-use skep_wire::{LogSource, pb};
+use skep_wire::pb::{self, LogSource};
 
 use super::broker::{Broker, Reading, Scope};
 use super::retained::expect_daemon_log;
@@ -260,7 +260,7 @@ fn a_read_involves_only_the_selected_nodes_that_hold_the_log() {
         let _reading = broker.open_for(&view, None, request(true), scope).expect("opened");
         [1, 2].map(|node| {
             let news = broker.news(&view, Id::from_u128(node), &mut Vec::new());
-            news.inspect(|news| assert_eq!(LogSource::of(news.begin[0].id), source)).is_some()
+            news.inspect(|news| assert_eq!(news.begin[0].source(), source)).is_some()
         })
     };
     assert_eq!(asked(LogSource::AllTasks, &[]), [true, false]);

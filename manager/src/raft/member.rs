@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use openraft::AnyError;
 use skep_api::{Error, ErrorCode, ErrorKind, Id, Node, Result};
-use skep_raft::{DiskFault, Failure, Host, PingReply, Progress, ProgressStore};
+use skep_raft::{Failure, Host, Progress, ProgressStore};
 use skep_wire::pb::raft_client::RaftClient;
 use skep_wire::{from_status, pb};
 use tokio::time::Instant;
@@ -14,9 +14,6 @@ use super::propose::ROUTINE_FREE_MIN;
 use crate::FEATURE_LEVEL;
 use crate::level::too_old;
 use crate::storage::{LogPosition, LogStore, Space, Types};
-
-/// The metadata of a ping's response that names a fault of the responder's disk.
-pub(super) const DISK_FAULT: &str = "skep-disk";
 
 /// The shell of the managers' group.
 pub(crate) type Shell = skep_raft::Shell<Types>;
@@ -57,15 +54,13 @@ pub(super) struct ManagerHost {
 
 #[skep_async_impl::async_impl]
 impl Host for ManagerHost {
-    async fn ping(&self, addr: &str, request: pb::PingRequest) -> Result<PingReply> {
+    async fn ping(&self, addr: &str, request: pb::PingRequest) -> Result<pb::PingResponse> {
         let channel = self.links.to(addr);
         let sent_at = Instant::now();
         let mut client = RaftClient::new(channel.clone());
         let response = client.ping(request).await.map_err(|status| from_status(&status))?;
         self.links.record_response(addr, channel, sent_at);
-        let fault = response.metadata().get(DISK_FAULT);
-        let fault = fault.map(|name| DiskFault::from_name(name.to_str().unwrap_or_default()));
-        Ok(PingReply::new(response.into_inner(), fault))
+        Ok(response.into_inner())
     }
 
     async fn campaign(&self, addr: &str, request: pb::CampaignRequest) -> Result<()> {

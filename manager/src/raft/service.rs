@@ -10,11 +10,9 @@ use prost::Message;
 use skep_api::{Id, Node};
 use skep_raft::leader_vote;
 use skep_wire::{pb, to_status};
-use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Response, Status};
 
 use super::Group;
-use super::member::DISK_FAULT;
 use super::membership::manager;
 use crate::encode::{DecodeError, need};
 use crate::level;
@@ -176,15 +174,11 @@ impl pb::raft_server::Raft for RaftService {
         let caller = manager(&request)?;
         let request = request.into_inner();
         self.0.check(caller, request.from, request.to)?;
-        let reply = self.0.shell().handle_ping(request).map_err(|e| to_status(&e))?;
-        if reply.response.full_disk_bytes.is_some() {
+        let response = self.0.shell().handle_ping(request).map_err(|e| to_status(&e))?;
+        if response.full_disk_bytes.is_some() {
             self.0.compaction.request();
         }
-        let mut response = Response::new(reply.response);
-        if let Some(fault) = reply.disk_fault {
-            response.metadata_mut().insert(DISK_FAULT, MetadataValue::from_static(fault.name()));
-        }
-        Ok(response)
+        Ok(Response::new(response))
     }
 
     async fn campaign(

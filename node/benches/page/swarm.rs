@@ -153,6 +153,7 @@ async fn work(server: Server, token: String, n: usize) {
         description: Some((&description(&format!("node-{n}"))).into()),
         addr: "192.0.2.1".to_owned(),
         mesh_port: 0,
+        start_id: 0,
     };
     let mut session = dispatcher.session(request).await.unwrap().into_inner();
     let session_id = session.message().await.unwrap().unwrap().session_id;

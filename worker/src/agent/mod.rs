@@ -22,7 +22,6 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use skep_api::membership::START_ID_HEADER;
 use skep_api::{Assignments, ErrorCode, Id, LoadMetric, Node, NodeCondition, NodeDescription};
 use skep_wire::pb::dispatcher_client::DispatcherClient;
 use skep_wire::{ANSWER_BYTES_MAX, SecretOpener, Unpacker, WireError, from_status, pb};
@@ -283,9 +282,8 @@ impl<E: Engine> Agent<E> {
             description: Some((&description).into()),
             addr: self.place.addr.borrow().clone(),
             mesh_port: self.place.mesh_port.into(),
+            start_id: self.start_id,
         };
-        let mut request = tonic::Request::new(request);
-        request.metadata_mut().insert(START_ID_HEADER, self.start_id.into());
         let limit = self.timing().open_timeout(self.tries.load(Ordering::Relaxed));
         let mut messages =
             with_timeout(limit, self.client.clone().session(request)).await?.into_inner();

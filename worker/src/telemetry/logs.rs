@@ -41,7 +41,7 @@ use skep_api::{
     Assignment, Bytes, Error, ErrorKind, Id, LogFiles, LogGrant, Node, Service, Task, Time,
 };
 use skep_runtime::{Output, OutputStream};
-use skep_wire::{LogSource, pb};
+use skep_wire::pb::{self, LogSource};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;

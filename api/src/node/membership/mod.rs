@@ -21,9 +21,6 @@ pub const WORKER_ONLY_HEADER: &str = "skep-worker-only";
 /// The request header with a joining node's host name. Its sender repeats a join with the same key.
 pub const JOINING_HOST_HEADER: &str = "skep-joining-host-bin";
 
-/// The header of a session request with a random number, which is new for each start of the daemon.
-pub const START_ID_HEADER: &str = "skep-start";
-
 /// Begins the warning in the info of a node that returned to its previous settings. The reason
 /// follows. Clients of other releases look for this text.
 pub const RELOAD_FAILED: &str =

@@ -73,6 +73,7 @@ async fn a_session_through_a_follower_belongs_to_the_leader() {
             description: Some((&NodeDescription::default()).into()),
             addr: "192.0.2.9".to_owned(),
             mesh_port: 7946,
+            start_id: 0,
         };
         let opened = client.session(request).await?;
         Ok::<_, tonic::Status>(opened.into_inner())

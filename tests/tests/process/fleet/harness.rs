@@ -160,6 +160,7 @@ impl Fleet {
             description: Some(description),
             addr: Ipv4Addr::LOCALHOST.to_string(),
             mesh_port: self.mesh.0.local_addr()?.port().into(),
+            start_id: 0,
         })
     }
 }

@@ -11,13 +11,13 @@ use skep_api::profile::{BATCH_PERIOD, PROFILE_TIME_MAX};
 use skep_store::NodeStores;
 use skep_wire::pb::broker_client::BrokerClient;
 use skep_wire::pb::store_job_reply::Reply;
-use skep_wire::{Job, LOG_REFUSAL_KEY, LogSource, STORE_DATA_BYTES_MAX, from_status, pb};
+use skep_wire::pb::{self, LogSource};
+use skep_wire::{Job, STORE_DATA_BYTES_MAX, from_status};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
-use tonic::metadata::BinaryMetadataValue;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Status};
 
 use super::{DaemonLog, Logs, hold, server};
 use crate::mesh::Links;
@@ -98,16 +98,17 @@ pub(crate) async fn serve(sources: &Sources, channel: Channel) -> Result<Infalli
         for id in message.jobs {
             tokio::spawn(skep_api::boxed(run_job(sources.clone(), channel.clone(), id)));
         }
-        for pb::Subscription { id, request } in message.begin {
+        for subscription in message.begin {
+            let (id, source) = (subscription.id, subscription.source());
             if readings.len() >= READINGS_MAX {
                 tracing::warn!(id, "too many concurrent log streams on this node");
                 continue;
             }
             let (sources, broker) = (sources.clone(), broker.clone());
             let reading = tokio::spawn(skep_api::boxed(async move {
-                let request = request.unwrap_or_default();
+                let request = subscription.request.unwrap_or_default();
                 let published = match (request.volumes, request.ways, request.usage()) {
-                    _ if LogSource::of(id) == LogSource::Profile => {
+                    _ if source == LogSource::Profile => {
                         publish_profile(&sources, broker, id, request).await
                     }
                     (true, ..) => publish_volumes(&sources.volumes, broker, id).await,
@@ -115,7 +116,7 @@ pub(crate) async fn serve(sources: &Sources, channel: Channel) -> Result<Infalli
                         publish_reachability(sources.links, broker, id, request.others).await
                     }
                     (_, _, pb::UsageOf::UsageNone) => {
-                        publish(sources.logs, broker, id, request).await
+                        publish(sources.logs, broker, id, source, request).await
                     }
                     (_, _, pb::UsageOf::UsageNow) => {
                         publish_usage(sources.history.now(request.follow), broker, id).await
@@ -166,11 +167,12 @@ async fn publish(
     logs: Logs,
     mut broker: BrokerClient<Channel>,
     id: u64,
+    source: LogSource,
     request: pb::LogsRequest,
 ) -> Result<(), Status> {
     // Sent immediately: a node without lines must still respond.
     let first = pb::PublishRequest { subscription: id, ..Default::default() };
-    let lines = match LogSource::of(id) {
+    let lines = match source {
         LogSource::Daemon => {
             let batches = DaemonLog::global().read(logs.0.node, &request);
             Ok(batches
@@ -178,18 +180,16 @@ async fn publish(
                 .map(Ok::<_, Status>)
                 .left_stream())
         }
-        source => server::messages(&logs, source, request).map(StreamExt::right_stream),
+        _ => server::messages(&logs, source, request).map(StreamExt::right_stream),
     };
     let lines = match lines {
         Ok(lines) => lines,
         // The reader waits for this node, so a refusal must be published too.
         Err(status) => {
-            let mut refusal = Request::new(futures_util::stream::iter([first]));
             let error = from_status(&status);
             let hint = error.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
-            let reason = BinaryMetadataValue::from_bytes((error.message + &hint).as_bytes());
-            refusal.metadata_mut().insert_bin(LOG_REFUSAL_KEY, reason);
-            return broker.publish(refusal).await.map(drop);
+            let refused = pb::PublishRequest { refusal: Some(error.message + &hint), ..first };
+            return broker.publish(stream::iter([refused])).await.map(drop);
         }
     };
     let lines = lines.take_while(move |batch| {

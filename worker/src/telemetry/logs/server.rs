@@ -6,7 +6,8 @@ use std::pin::Pin;
 
 use futures_util::{Stream, StreamExt};
 use skep_api::{Error, Id, Node, Time};
-use skep_wire::{LogSource, pb, to_status};
+use skep_wire::pb::{self, LogSource};
+use skep_wire::to_status;
 use tonic::{Request, Response, Status};
 
 use super::{Follow, LogLine, LogOptions, LogSelection, LogStream, Logs};

@@ -213,6 +213,7 @@ async fn a_promoted_nodes_key_is_not_saved_before_its_cipher_is_known() {
         description: Some(pb::NodeDescription::default()),
         addr: String::new(),
         mesh_port: 0,
+        start_id: 0,
     };
     let mut client = skep_wire::pb::dispatcher_client::DispatcherClient::new(dispatcher);
     let _session = client.session(request).await.expect("a session");
