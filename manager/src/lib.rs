@@ -35,7 +35,6 @@ mod needs;
 mod notify;
 mod raft;
 mod relay;
-mod released;
 mod request_limits;
 mod response;
 mod roles;

@@ -34,7 +34,6 @@ mod parser_tests;
 mod progress;
 mod proxy;
 mod registry;
-mod released;
 mod store;
 
 pub use auth::{Auth, CredentialHelper, StoredCredentials, default_docker_config};

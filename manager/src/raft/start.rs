@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use openraft::{BasicNode, RaftMetrics, ServerState, StorageHelper};
-use skep_api::{Error, Id, Node, map_of};
+use skep_api::{Error, ErrorKind, Id, Node, map_of};
 use skep_wire::pb;
 use tokio::sync::{Mutex, Semaphore};
 
@@ -17,7 +17,6 @@ use super::member::{ManagerHost, Member, Shell};
 use super::network::Network;
 use super::propose::PROPOSALS_MAX;
 use crate::load::Counted;
-use crate::released::incomplete_snapshot;
 use crate::storage::{Db, DbError, LogStore, Machine, Membership, Raft, StoreReader, record};
 
 /// How long a start may take to apply the log, which has at most about 10,000 entries.
@@ -186,6 +185,15 @@ impl Group {
             _ => Err(failed(&"this manager did not become the leader")),
         }
     }
+}
+
+/// Release 0.1.0 left a gap in the log when it was killed while installing a snapshot.
+fn incomplete_snapshot() -> Error {
+    let message = "this manager's state is incomplete: an earlier version of Skep was interrupted \
+                   while it installed a snapshot";
+    Error::new(ErrorKind::FailedPrecondition, message).hint(
+        "on another manager, run `skep node demote` and then `skep node promote` for this node",
+    )
 }
 
 /// Participates unless the peers reveal that this disk was rolled back.

@@ -6,8 +6,6 @@ pub(crate) mod cpu;
 pub(crate) mod error;
 #[cfg(feature = "compiler")]
 pub(crate) mod preview1;
-#[cfg(feature = "compiler")]
-pub(crate) mod released;
 pub(crate) mod settings;
 pub(crate) mod snapshots;
 #[cfg(feature = "compiler")]

@@ -13,10 +13,14 @@ use wasmparser::BinaryReader;
 use super::{ImageStore, Inner, on_files};
 use crate::index::Key;
 use crate::layout::COMPONENT_MAX;
-use crate::released::INTERPRETER_MARKS;
 
 /// The custom section with which an interpreter begins.
 const SECTION: &str = "skep-interpreter";
+/// The interpreters of 0.4.0 have no section that describes them, but these texts in their memory.
+const INTERPRETER_MARKS: [(&[u8], &str); 2] = [
+    (b"3.14.0 (main, ", "Python 3.14.0"),
+    (b"/rquickjs-core-0.14.0/", "JavaScript (rquickjs 0.14.0)"),
+];
 /// Any image can claim a description, which every list of images repeats.
 const DESCRIPTION_BYTES_MAX: usize = 48;
 const CHUNK_BYTES: u64 = 1 << 20;
