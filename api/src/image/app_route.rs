@@ -74,12 +74,6 @@ impl RoutePattern {
         Ok(Self(tokens))
     }
 
-    /// Whether a parameter or the wildcard stands for only a part of a segment.
-    pub fn splits_segments(&self) -> bool {
-        let is_variable = |token: &Token| matches!(token, Token::Parameter(_) | Token::Wildcard);
-        self.0.windows(2).any(|pair| pair.iter().any(is_variable) && !pair.contains(&Token::Slash))
-    }
-
     /// What the pattern captures of `path`, if it matches.
     pub fn captures<'a>(&'a self, path: &'a str) -> Option<RouteCaptures<'a>> {
         let mut captures = RouteCaptures::default();
@@ -174,13 +168,6 @@ mod tests {
         }
         assert!(pattern("/a").beats(&pattern("/a/...")));
         assert!(!pattern("/:a").beats(&pattern("/:b")));
-    }
-
-    #[test]
-    fn only_parts_of_segments_are_distinguished() {
-        let split = ["/:a.json", "/a.:b", "/a.*"].map(|text| pattern(text).splits_segments());
-        let whole = ["/a.json", "/:a/...", "/.a/:b"].map(|text| pattern(text).splits_segments());
-        assert_eq!((split, whole), ([true; 3], [false; 3]));
     }
 
     #[test]

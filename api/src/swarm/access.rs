@@ -94,13 +94,6 @@ impl AccessSpec {
     }
 }
 
-impl Access {
-    /// Whether it has not yet expired.
-    pub fn is_good_at(&self, now: Time) -> bool {
-        self.spec.expires_at.is_none_or(|end| now < end)
-    }
-}
-
 /// An entry of the audit log: the changes of one request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Deed {

@@ -67,9 +67,9 @@ pub(super) async fn undo(client: &Client, stack: &str, actions: &[pb::Action]) -
     let mut request = pb::RollbackStackRequest { stack: stack.to_owned(), ..Default::default() };
     for action in actions.iter().filter(|action| action.kind() == pb::ActionKind::Service) {
         let is_it = |service: &Service| service.id.to_string() == action.id;
-        let target = pb::RollbackTarget { service: action.id.clone(), version: None };
+        let target = action.id.clone();
         match action.verb() {
-            pb::ActionVerb::Create => request.remove.push(action.id.clone()),
+            pb::ActionVerb::Create => request.remove.push(target),
             pb::ActionVerb::Remove if pruned.contains(&action.id) => request.targets.push(target),
             pb::ActionVerb::Remove => out::note(&format!(
                 "service {} was not retained and cannot be restored",

@@ -59,7 +59,7 @@ pub use report::explain::{Explanation, explain_service, explain_task};
 pub use report::problems;
 pub use report::status::rollout::{RolloutFailure, RolloutStatus, RolloutVersion, rollout_status};
 pub use report::status::routes::{RouteStatus, route_statuses, route_warnings};
-pub use report::status::{ServiceStatus, service_status, service_status_of};
+pub use report::status::{ServiceStatus, service_status};
 pub use state::cron::zoned_time;
 pub use state::image_defaults::ImageDefaults;
 #[cfg(feature = "planted-bugs")]
@@ -80,7 +80,7 @@ pub use write::admit::update_guard::{admit_readiness_report, admit_update_now};
 pub use write::admit::{
     Action, Admitted, Content, Force, NextRoot, Prune, REPLICAS_MAX, RollbackStep, SWARM_PORTS,
     ServiceWrite, StackRequest, Verb, admit_create_access, admit_create_config,
-    admit_create_network, admit_create_secret, admit_create_service, admit_init, admit_join,
+    admit_create_network, admit_create_secret, admit_create_service, admit_init,
     admit_kill_task, admit_owner, admit_put_image, admit_remove_access, admit_remove_config,
     admit_remove_image, admit_remove_network, admit_remove_node, admit_remove_secret,
     admit_remove_service, admit_remove_stack, admit_rollback_stack, admit_rotate_config,

@@ -1,6 +1,6 @@
 //! The `Stacks` service.
 
-use skep_api::{IdGen, Result, SpecVersion};
+use skep_api::{IdGen, Result};
 use skep_manager_core::{Plan, RollbackStep, View, WriteKind, admit_rollback_stack};
 use skep_wire::{pb, to_status};
 use tonic::Request;
@@ -51,10 +51,9 @@ impl Inner {
             steps.push(RollbackStep::Remove(view.find_service(id)?.id));
         }
         for target in &request.targets {
-            let version = target.version.map(SpecVersion);
-            steps.push(match kept.iter().find(|(old, _)| old.id.to_string() == target.service) {
-                Some((old, _)) => RollbackStep::Restore(Box::new(old.clone()), version),
-                None => RollbackStep::Revert(view.find_service(&target.service)?.id, version),
+            steps.push(match kept.iter().find(|(old, _)| old.id.to_string() == *target) {
+                Some((old, _)) => RollbackStep::Restore(Box::new(old.clone())),
+                None => RollbackStep::Revert(view.find_service(target)?.id),
             });
         }
         let mut draft = |view: &View, ids: &mut IdGen| -> Result<Plan> {

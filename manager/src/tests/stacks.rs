@@ -137,7 +137,7 @@ async fn the_last_pruned_services_are_kept_until_their_stack_is_removed() {
     let shown = skep_api::Service::try_from(kept["s_2"].clone()).expect("a service");
     assert_eq!(shown.spec.task.component.registry_auth, None);
 
-    let targets = vec![pb::RollbackTarget { service: shown.id.to_string(), version: None }];
+    let targets = vec![shown.id.to_string()];
     let request = pb::RollbackStackRequest { stack: "s".into(), targets, ..Default::default() };
     StacksClient::new(world.channel.clone()).rollback_stack(request).await.expect("rolled back");
     let view = world.manager.view();
@@ -170,7 +170,7 @@ async fn a_write_that_gives_something_up_is_left_out_while_its_client_wants_the_
 
     deploy("TOKEN=2", false).await;
     let web = || world.manager.view().service_named("s_web").expect("there").clone();
-    let targets = vec![pb::RollbackTarget { service: web().id.to_string(), version: None }];
+    let targets = vec![web().id.to_string()];
     let request = pb::RollbackStackRequest {
         stack: "s".into(),
         targets,

@@ -55,7 +55,6 @@ impl Inner {
         let tenant = self.trial_tenant(&view, invitation, &suggested_name);
         let tenant = tenant.map_err(|error| conceal(key, &error))?;
         Ok(pb::InvitationPreview {
-            uses_left: invitation.uses - invitation.used,
             suggested_name,
             name_rule: VISITOR_NAME_RULE.to_owned(),
             tenant_domain: view.swarm_settings().tenant_domain.clone(),

@@ -309,7 +309,7 @@ fn a_restored_service_does_not_wait_for_a_failed_migration() {
     );
     let removed = Box::new(swarm.view().service_named("web").unwrap().clone());
     swarm.run("rm web\nrun");
-    let steps = [crate::RollbackStep::Restore(removed, None)];
+    let steps = [crate::RollbackStep::Restore(removed)];
     let admitted = crate::admit_rollback_stack(&swarm.view(), "s", &steps, &mut swarm.ids);
     swarm.write(admitted.unwrap().0);
     swarm.run(LATER);

@@ -3,7 +3,7 @@
 pub(crate) mod rollout;
 pub(crate) mod routes;
 
-use skep_api::{Compat, Id, Mode, Service, Task, TaskState};
+use skep_api::{Compat, Mode, Service, Task, TaskState};
 
 use crate::query::targets::state::{DeviceProgress, device_states, runs};
 use crate::state::View;
@@ -70,20 +70,6 @@ pub fn service_status(view: &View, service: &Service) -> ServiceStatus {
     status
 }
 
-/// Counts the tasks of a service that may have been removed, in which case none are desired but
-/// running ones count. An unknown ID has none.
-pub fn service_status_of(view: &View, service: Id<Service>) -> ServiceStatus {
-    if let Some(service) = view.service(service) {
-        return service_status(view, service);
-    }
-    let mut status = ServiceStatus::default();
-    for task in view.tasks_of(service) {
-        status.running += u64::from(runs(view, task));
-        status.completed += u64::from(task.status.state == TaskState::Complete);
-    }
-    status
-}
-
 /// Swarm counts the tasks that are told to run, so a node drops out while its task fails.
 fn counts_nodes(view: &View) -> bool {
     #[cfg(feature = "planted-bugs")]
@@ -99,7 +85,7 @@ mod tests {
 
     use super::*;
     use crate::tests::{Cluster, cluster};
-    use crate::{Change, Key, Object};
+    use crate::{Change, Object};
 
     /// A service of that mode with tasks in these states: seen, desired, iteration.
     fn count(mode: Mode, tasks: &[(TaskState, TaskState, u64)]) -> (Cluster, Service) {
@@ -154,16 +140,5 @@ mod tests {
         let replicated_job = Mode::ReplicatedJob { max_concurrent: 3, total_completions: 9 };
         assert_eq!(status(replicated_job, &job), (1, 3, 1), "of the current iteration");
         assert_eq!(status(Mode::GlobalJob, &job), (1, 1, 1), "those not completed yet");
-    }
-
-    #[test]
-    fn behaviour_101_of_a_service_that_is_gone_only_what_runs_is_counted() {
-        let running = [(TaskState::Running, TaskState::Running, 0); 3];
-        let (mut cluster, service) = count(Mode::Replicated { replicas: 3 }, &running);
-        cluster.apply(vec![Change::Remove(Key::Service(service.id))]);
-        let gone = ServiceStatus { running: 3, ..ServiceStatus::default() };
-        assert_eq!(service_status_of(&cluster.view(), service.id), gone);
-        let unknown = service_status_of(&cluster.view(), Id::from_u128(9));
-        assert_eq!(unknown, ServiceStatus::default());
     }
 }

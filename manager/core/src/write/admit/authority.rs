@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use skep_api::{
-    Authority, Availability, ClusterSpec, Error, ErrorKind, Id, IdGen, Meta, Node, NodeDescription,
+    Authority, ClusterSpec, Error, ErrorKind, Id, Meta, Node, NodeDescription,
     NodeRole, NodeSpec, NodeStatus, Result, RootCa, RootRotation, SecretBytes, Time,
 };
 
-use super::Admitted;
 use crate::state::{Change, Object, View};
 
 /// How long a removed node stays listed after its certificate must have expired; Swarm's number.
@@ -26,17 +25,6 @@ pub struct NextRoot {
     pub same_key: bool,
     /// Its key, certified by the root that nodes trust now, in X.509 DER.
     pub cross_signed: Vec<u8>,
-}
-
-/// Admits a node that presented the join token of `role`.
-pub fn admit_join(
-    role: NodeRole,
-    availability: Availability,
-    ids: &mut IdGen,
-) -> Result<Admitted<Node>> {
-    let id = ids.next();
-    let spec = NodeSpec { role, availability, ..NodeSpec::default() };
-    Ok(Admitted { id, changes: vec![new_node(id, spec)] })
 }
 
 /// Creates a node, which describes itself when it opens a session.

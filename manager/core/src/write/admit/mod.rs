@@ -62,7 +62,7 @@ pub use self::access::{admit_create_access, admit_remove_access};
 pub use self::action::{Action, Verb};
 pub use self::audit::{note_action, note_deed};
 pub use self::authority::{
-    NextRoot, admit_join, admit_rotate_join_token, admit_rotate_root, admit_rotate_unlock_key,
+    NextRoot, admit_rotate_join_token, admit_rotate_root, admit_rotate_unlock_key,
 };
 pub use self::command::{CommandJob, CommandRequest, admit_command, is_command_job};
 pub use self::config::{admit_create_config, admit_remove_config, admit_update_config};

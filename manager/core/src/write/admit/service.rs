@@ -251,7 +251,7 @@ pub(super) fn previous(service: &Service) -> Result<&ServiceSpec> {
 }
 
 /// An earlier spec of the service, by version.
-pub(super) fn revision(service: &Service, version: SpecVersion) -> Result<&ServiceSpec> {
+fn revision(service: &Service, version: SpecVersion) -> Result<&ServiceSpec> {
     if version == service.spec_version {
         return Ok(&service.spec);
     }

@@ -1,6 +1,6 @@
 //! The rollback of a stack. Like a deploy it is admitted as a whole, against the state that it ends in.
 
-use skep_api::{Error, Id, IdGen, Result, STACK_LABEL, Service, ServiceSpec, SpecVersion};
+use skep_api::{Error, Id, IdGen, Result, STACK_LABEL, Service, ServiceSpec};
 
 use super::action::{Action, Actions, Verb};
 use super::stack::failed;
@@ -16,10 +16,10 @@ use crate::write::secret_rotation;
 pub enum RollbackStep {
     /// Removes a service that was added since.
     Remove(Id<Service>),
-    /// Gives a service the spec of that version, or its previous one.
-    Revert(Id<Service>, Option<SpecVersion>),
-    /// Brings back a pruned service with the spec of that version, or its last one.
-    Restore(Box<Service>, Option<SpecVersion>),
+    /// Gives a service its previous spec.
+    Revert(Id<Service>),
+    /// Brings back a pruned service with its last spec.
+    Restore(Box<Service>),
 }
 
 /// Admits `steps` for the services of `stack`: what to propose and what to report.
@@ -30,7 +30,7 @@ pub fn admit_rollback_stack(
     ids: &mut IdGen,
 ) -> Result<(Vec<Change>, Vec<Action>)> {
     let is_spared = |step: &&RollbackStep| match step {
-        RollbackStep::Revert(id, None) => view.service(*id).is_some_and(|it| has_rotated(view, it)),
+        RollbackStep::Revert(id) => view.service(*id).is_some_and(|it| has_rotated(view, it)),
         _ => false,
     };
     let steps = Vec::from_iter(steps.iter().filter(|step| !is_spared(step)));
@@ -38,26 +38,18 @@ pub fn admit_rollback_stack(
     for step in steps.iter().copied() {
         resolved.push(match step {
             RollbackStep::Remove(id) => Step::Remove(*id),
-            RollbackStep::Revert(id, None) => {
-                Step::Undo(service::previous(own(view, stack, *id)?)?)
-            }
-            RollbackStep::Revert(id, Some(version)) => {
-                Step::Return(service::revision(own(view, stack, *id)?, *version)?)
-            }
-            RollbackStep::Restore(pruned, None) => Step::Undo(&pruned.spec),
-            RollbackStep::Restore(pruned, Some(version)) => {
-                Step::Return(service::revision(pruned, *version)?)
-            }
+            RollbackStep::Revert(id) => Step::Undo(service::previous(own(view, stack, *id)?)?),
+            RollbackStep::Restore(pruned) => Step::Undo(&pruned.spec),
         });
     }
     let (mut changes, actions) = admit_steps(view, stack, &resolved, ids)?;
     let undone = steps.iter().filter_map(|step| match step {
-        RollbackStep::Remove(id) | RollbackStep::Revert(id, None) => Some(*id),
-        _ => None,
+        RollbackStep::Remove(id) | RollbackStep::Revert(id) => Some(*id),
+        RollbackStep::Restore(_) => None,
     });
     let cause = deploy_fault(view, undone);
     for step in steps {
-        if let RollbackStep::Revert(id, None) = step {
+        if let RollbackStep::Revert(id) = step {
             changes.extend(crate::write::undone::record(view, *id, &cause));
         }
     }

@@ -202,7 +202,7 @@ fn undoing_a_deploy_spares_a_service_that_only_got_a_new_secret_value() {
     let fresh = StackRequest { secrets: vec![secret_spec("s_key", "fresh")], ..request(&[web]) };
     let (changes, _) = admit_stack(&swarm.view(), fresh, &mut swarm.ids).unwrap();
     write(&mut swarm, changes);
-    let step = crate::RollbackStep::Revert(swarm.view().service_named("s_web").unwrap().id, None);
+    let step = crate::RollbackStep::Revert(swarm.view().service_named("s_web").unwrap().id);
     let undone = crate::admit_rollback_stack(&swarm.view(), STACK, &[step], &mut swarm.ids);
     assert_eq!(undone.unwrap().0, []);
 }

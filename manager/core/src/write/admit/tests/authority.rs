@@ -1,5 +1,5 @@
 use skep_api::{
-    Authority, Availability, Id, Meta, NodeRole, RootCa, RootRotation, SecretBytes, Time,
+    Authority, Id, Meta, NodeRole, RootCa, RootRotation, SecretBytes, Time,
 };
 
 use crate::tests::{Cluster, authority, cluster, secret};
@@ -29,22 +29,6 @@ fn next_root(name: u8) -> NextRoot {
         same_key: false,
         cross_signed: vec![name, name],
     }
-}
-
-#[test]
-fn a_machine_that_joins_is_a_node_that_says_nothing_of_itself_yet() {
-    let mut ids = skep_api::IdGen::from_u64(3);
-    let admitted =
-        admit_join(NodeRole::Manager, Availability::Drain, &mut ids).expect("it has a token");
-    let [Change::Create(Object::Node(node))] = admitted.changes.as_slice() else {
-        panic!("{admitted:?}")
-    };
-    assert_eq!(
-        (node.id, node.role, node.spec.role),
-        (admitted.id, NodeRole::Manager, NodeRole::Manager)
-    );
-    assert_eq!(node.spec.availability, Availability::Drain);
-    assert_eq!((&node.seat, node.status.state), (&None, skep_api::NodeState::Unknown));
 }
 
 #[test]

@@ -386,7 +386,7 @@ fn running_services_swap_their_ports_and_a_rollback_swaps_them_back() {
         assert_eq!(ports(&mut cluster), [a, b]);
     }
     let view = cluster.view();
-    let steps: Vec<_> = view.services().map(|s| RollbackStep::Revert(s.id, None)).collect();
+    let steps: Vec<_> = view.services().map(|s| RollbackStep::Revert(s.id)).collect();
     let mut admit = |stack: &str, steps: &[RollbackStep]| {
         admit_rollback_stack(&view, stack, steps, &mut cluster.ids)
     };

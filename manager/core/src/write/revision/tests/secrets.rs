@@ -61,7 +61,7 @@ fn only_undoing_a_deploy_restores_the_value_that_it_replaced_and_that_warns() {
     let second = admit_stack(&swarm.view(), release(2, "s_key", "second"), &mut swarm.ids);
     swarm.write(second.unwrap().0);
     let view = swarm.view();
-    let step = crate::RollbackStep::Revert(view.service_named("s_web").unwrap().id, None);
+    let step = crate::RollbackStep::Revert(view.service_named("s_web").unwrap().id);
     let (undone, _) = crate::admit_rollback_stack(&view, STACK, &[step], &mut swarm.ids).unwrap();
     let warnings = crate::removal_warnings(&view, &undone).concat();
     assert!(warnings.contains("from secret s_key-v2 to the earlier value in s_key;"), "{warnings}");
