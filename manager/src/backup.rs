@@ -149,48 +149,25 @@ pub struct Backup {
     pub(crate) snapshot: Zeroizing<Vec<u8>>,
     /// The same as a view.
     pub(crate) view: View,
-    /// Set if the swarm's nodes are lost too.
-    pub(crate) rebuild: Option<Rebuild>,
+    /// Has the restore remove the other nodes, or only the managers, and hold all tasks until the
+    /// client has restored their data.
+    pub rebuild: Option<pb::RebuildOptions>,
     /// Whether a restore keeps the credentials of which it cannot tell whether they were revoked.
     pub keeps_credentials: bool,
     images: u32,
     rest: BackupReader,
 }
 
-/// The arguments of [`Backup::rebuild`].
-pub(crate) struct Rebuild {
-    pub(crate) source: String,
-    pub(crate) keep_workers: bool,
-    /// The target and the endpoint that the command named.
-    named: Option<(String, String)>,
-    /// The stores that have a backup, but are newer than the state.
-    pub(crate) unlisted: Vec<String>,
-    /// The credentials of the swarm's newest state, if the client could read them.
-    pub(crate) credentials: Option<BTreeSet<Digest>>,
+/// The credentials of the swarm's newest state, if the client could read them.
+pub(crate) fn newest_credentials(rebuild: &pb::RebuildOptions) -> Option<BTreeSet<Digest>> {
+    let digests = Some(&rebuild.credentials).filter(|all| !all.is_empty())?;
+    digests.iter().map(|digest| digest.parse().ok()).collect()
 }
 
-impl Rebuild {
-    fn new(source: &str, keep_workers: bool) -> Self {
-        let mut lines = source.split('\n').map(str::to_owned);
-        let source = lines.next().unwrap_or_default();
-        let named = lines.next().zip(lines.next());
-        let (mut unlisted, mut credentials) = (Vec::new(), None);
-        for line in lines {
-            match line.strip_prefix("credentials ") {
-                Some(all) => credentials = all.split(' ').map(|it| it.parse().ok()).collect(),
-                None => unlisted.push(line),
-            }
-        }
-        Self { source, keep_workers, named, unlisted, credentials }
-    }
-
-    /// Whether backups continue: only if the command named their target.
-    pub(crate) fn continues(&self, settings: &BackupSettings) -> bool {
-        let own = Location::parse(&settings.target, &settings.endpoint, "").ok();
-        self.named.as_ref().is_some_and(|(target, endpoint)| {
-            Location::parse(target, endpoint, "").is_ok_and(|named| Some(named) == own)
-        })
-    }
+/// Whether backups continue: only if the command named their target.
+pub(crate) fn continues(rebuild: &pb::RebuildOptions, settings: &BackupSettings) -> bool {
+    let own = Location::parse(&settings.target, &settings.endpoint, "").ok();
+    Location::parse(&rebuild.target, &rebuild.endpoint, "").is_ok_and(|named| Some(named) == own)
 }
 
 /// The unread rest of a backup.
@@ -263,15 +240,6 @@ impl Backup {
         pieces.into_iter().for_each(|piece| snapshot.extend_from_slice(&piece));
         let (snapshot, view) = blocking(move || read(&snapshot).map(|v| (snapshot, v))).await?;
         Ok(Self { snapshot, view, rebuild: None, keeps_credentials: false, images, rest })
-    }
-
-    /// Has the restore remove the other nodes, or only the managers, and hold all tasks until the
-    /// client has restored their data. `source` lets the client resume after an interruption.
-    /// Two further lines in it name the only target, and its endpoint, that may be written to.
-    /// Each line after those names a store that is newer than the state, or lists the digests of
-    /// the newest state after the word `credentials`.
-    pub fn rebuild(&mut self, source: String, keep_workers: bool) {
-        self.rebuild = Some(Rebuild::new(&source, keep_workers));
     }
 
     /// Loads its images. A failure does not invalidate the state.
@@ -406,27 +374,27 @@ mod tests {
     }
 
     #[test]
-    fn a_rebuild_tells_the_newest_credentials_from_unlisted_stores() {
-        let [a, b] = [1, 2].map(|byte| Digest([byte; 32]));
-        let rebuild =
-            Rebuild::new(&format!("state 1\n/t\n\nshop/default\ncredentials {a} {b}"), false);
-        assert_eq!(rebuild.unlisted, ["shop/default"]);
-        assert_eq!(rebuild.credentials, Some([a, b].into()));
+    fn a_rebuild_without_credentials_does_not_know_the_newest() {
+        let mut rebuild = pb::RebuildOptions::default();
+        assert_eq!(newest_credentials(&rebuild), None);
+        let digests = [1, 2].map(|byte| Digest([byte; 32]));
+        rebuild.credentials.extend(digests.iter().map(Digest::to_string));
+        assert_eq!(newest_credentials(&rebuild), Some(digests.into()));
     }
 
     #[test]
     fn backups_continue_only_to_the_named_target() {
         let mut settings = BackupSettings::default();
         (settings.target, settings.endpoint) = ("s3://b/p".into(), "https://a.test".into());
-        for (source, continues) in [
-            ("state 1\ns3://b/p/\nhttps://a.test", true),
-            ("state 1\ns3://b/p\nhttps://b.test", false),
-            ("state 1\n/copy\n", false),
-            ("state 1\n\n", false),
-            ("state 1", true),
+        for (target, endpoint, expected) in [
+            ("s3://b/p/", "https://a.test", true),
+            ("s3://b/p", "https://b.test", false),
+            ("/copy", "", false),
+            ("", "", false),
         ] {
-            let rebuild = Rebuild::new(source, false);
-            assert_eq!((&*rebuild.source, rebuild.continues(&settings)), ("state 1", continues));
+            let (target, endpoint) = (target.to_owned(), endpoint.to_owned());
+            let rebuild = pb::RebuildOptions { target, endpoint, ..Default::default() };
+            assert_eq!(continues(&rebuild, &settings), expected, "{rebuild:?}");
         }
     }
 

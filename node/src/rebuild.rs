@@ -22,7 +22,7 @@ impl Rebuild for Service {
         request: Request<Streaming<pb::RebuildSwarmRequest>>,
     ) -> Result<Response<pb::RebuildSwarmResponse>, Status> {
         let mut stream = request.into_inner();
-        let pb::RebuildSwarmRequest { restore, source, keep_workers } =
+        let pb::RebuildSwarmRequest { restore, options } =
             stream.message().await?.unwrap_or_default();
         let first = restore.unwrap_or_default();
         let rest = stream.map_ok(|message| message.restore.unwrap_or_default().data);
@@ -33,7 +33,7 @@ impl Rebuild for Service {
             advertise_addr: first.advertise_addr,
             listen_addr: first.listen_addr,
             keep_credentials: first.keep_credentials,
-            rebuild: Some((source, keep_workers)),
+            rebuild: Some(options.unwrap_or_default()),
         };
         // Spawned, so that a client that is interrupted does not leave half a manager.
         let node = self.0.clone();

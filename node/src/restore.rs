@@ -8,6 +8,7 @@ use futures_util::stream::FuturesUnordered;
 use skep_api::{Availability, Error, ErrorKind, Id, Node, Result};
 use skep_daemon::plugin::{Identity, NodeAddresses, Upload};
 use skep_manager::{Backup, Genesis, Manager};
+use skep_wire::pb;
 
 use crate::dialer::Dialer;
 use crate::membership::FullNode;
@@ -25,8 +26,8 @@ pub(crate) struct Restore {
     pub(crate) listen_addr: String,
     pub(crate) availability: Availability,
     pub(crate) keep_credentials: bool,
-    /// For `skep backup restore`: the backup's name, and whether the workers have survived.
-    pub(crate) rebuild: Option<(String, bool)>,
+    /// For `skep backup restore`.
+    pub(crate) rebuild: Option<pb::RebuildOptions>,
 }
 
 impl FullNode {
@@ -43,7 +44,7 @@ impl FullNode {
         backup.keeps_credentials = restore.keep_credentials;
         match restore.rebuild {
             // The old manager's data is lost, so this node must not pass for it.
-            Some((source, keep_workers)) => backup.rebuild(source, keep_workers),
+            Some(options) => backup.rebuild = Some(options),
             None => place.node_id = backup.manager_at(place.ip()).unwrap_or(place.node_id),
         }
         let mut others = backup.managers();

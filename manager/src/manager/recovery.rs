@@ -18,7 +18,7 @@ use super::{
     Founded, Genesis, Manager, ManagerConfig, first_node, found, io_error, keep, new_member,
     not_started, open_db, prepare, seeded, start_error,
 };
-use crate::backup::{Backup, Rebuild};
+use crate::backup::{Backup, continues, newest_credentials};
 use crate::ca::{SECRET_LEN, fresh as fresh_secret};
 use crate::keys::KeyRing;
 use crate::raft::{StartMode, force_new_cluster, start_from_snapshot};
@@ -63,8 +63,8 @@ impl Manager {
         let db = Db::create(&fresh, ring.cipher(), &member).map_err(start_error)?;
         let begun = start_from_snapshot(&db, &member, backup.view.version(), &backup.snapshot);
         begun.map_err(start_error)?;
-        let mut rebuild = backup.rebuild.take();
-        let newest = rebuild.as_mut().and_then(|rebuild| rebuild.credentials.take());
+        let rebuild = backup.rebuild.take();
+        let newest = rebuild.as_ref().and_then(newest_credentials);
         let secrets = [fresh_secret::<SECRET_LEN>()?, fresh_secret::<SECRET_LEN>()?];
         let keeps = backup.keeps_credentials;
         drop(backup);
@@ -77,24 +77,24 @@ impl Manager {
         founded.write_first(changes).await?;
         let settings = BackupSettings::of(&founded.view()).cloned();
         if let Some(mut settings) = settings
-            && !rebuild.as_ref().is_some_and(|rebuild| rebuild.continues(&settings))
+            && !rebuild.as_ref().is_some_and(|rebuild| continues(rebuild, &settings))
         {
             tracing::warn!("continuous backup is disabled: the restore did not name its target");
             settings.enabled = false;
             let change = settings.admit_put(&founded.view())?;
             founded.write_first(vec![change]).await?;
         }
-        if let Some(Rebuild { keep_workers, unlisted, .. }) = &rebuild {
-            let mut changes = lose_nodes(&founded.view(), config.node, *keep_workers);
-            for name in unlisted {
+        if let Some(rebuild) = &rebuild {
+            let mut changes = lose_nodes(&founded.view(), config.node, rebuild.keep_workers);
+            for name in &rebuild.unlisted_stores {
                 changes.extend(lose_unlisted_store(&founded.view(), name, &mut ids));
             }
             founded.write_first(changes).await?;
         }
         let changes = revoke_again(&founded.view(), newest.as_ref(), keeps, secrets);
         founded.write_first(changes).await?;
-        if let Some(Rebuild { source, .. }) = rebuild {
-            let change = start_rebuild(&founded.view(), source);
+        if let Some(rebuild) = rebuild {
+            let change = start_rebuild(&founded.view(), rebuild.source);
             founded.write_first(vec![change]).await?;
         }
         if let Err(error) = keep(&dir, &fresh, &file) {

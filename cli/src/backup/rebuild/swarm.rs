@@ -239,22 +239,21 @@ pub(super) async fn restore_state(
         keep_credentials: args.is_some_and(|it| it.keep_credentials),
         data: Vec::new(),
     });
-    let target = writable.map_or("", |it| it.target.as_str());
-    let endpoint = writable.and_then(|it| it.endpoint.as_deref()).unwrap_or_default();
-    let mut lines = vec![chosen.describe(), target.to_owned(), endpoint.to_owned()];
     // A kept worker may still have such a store, and reports it.
-    if !keep_workers {
-        lines.extend(chosen.unlisted_stores());
-    }
-    if let Some(valid) = chosen.newest_credentials() {
-        let digests = Vec::from_iter(valid.iter().map(Digest::to_string));
-        lines.push(format!("credentials {}", digests.join(" ")));
-    }
-    // Only the first message needs it: with 30,000 nodes and tokens, it has 2 MB.
-    let mut source = lines.join("\n");
+    let unlisted = (!keep_workers).then(|| chosen.unlisted_stores());
+    let credentials = chosen.newest_credentials().into_iter().flatten();
+    // Only the first message needs them: with 30,000 nodes and tokens, they have 2 MB.
+    let mut options = Some(pb::RebuildOptions {
+        source: chosen.describe(),
+        keep_workers,
+        target: writable.map(|it| it.target.clone()).unwrap_or_default(),
+        endpoint: writable.and_then(|it| it.endpoint.clone()).unwrap_or_default(),
+        unlisted_stores: unlisted.into_iter().flatten().collect(),
+        credentials: credentials.map(Digest::to_string).collect(),
+    });
     let message = move |data: Vec<u8>| {
         let restore = Some(pb::RestoreSwarmRequest { data, ..first.take().unwrap_or_default() });
-        pb::RebuildSwarmRequest { restore, source: std::mem::take(&mut source), keep_workers }
+        pb::RebuildSwarmRequest { restore, options: options.take() }
     };
     let name = chosen.state.name(chosen.source.own().0);
     let object = chosen.source.object(name.clone());
