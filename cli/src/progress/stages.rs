@@ -75,7 +75,7 @@ impl Stages {
         if self.must_read(state, now) {
             let request = pb::GetRolloutRequest { service: service.id.to_string() };
             let rollout = match client.stacks().get_rollout(request).await {
-                // Managers that predate stages lack the call.
+                // Without stages, the rollout only explains a wait, so the command goes on without it.
                 Err(_) if !has_stages => pb::Rollout::default(),
                 response => response?.into_inner(),
             };

@@ -5,8 +5,7 @@
 //!
 //! Alone, this is the node of `skep-edge`. `skep-node` adds the manager, Docker's API and the web UI
 //! through `plugin`, so only this crate's tests may depend on those. Programs that embed a node use
-//! one of these two crates, and first call [`compile_if_asked`] in `main`. The manager is not a
-//! cargo feature, because the released `skep-node` has one even without its default features.
+//! one of these two crates, and first call [`compile_if_asked`] in `main`.
 //!
 //! A restart executes the next release, so `SKEP_SOCKETS`, `SKEP_RELOAD`, the warning
 //! `RELOAD_FAILED`, `--check-socket-handover`, `--print-engine` and `--validate` are contracts with it.

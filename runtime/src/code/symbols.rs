@@ -1,7 +1,7 @@
 //! The functions, files and lines of a guest's frames.
 //!
 //! If a component has DWARF, the compiler process appends a *line table* to its code. Wasmtime's own
-//! support does not serve: the loading engine would need the same setting, which released nodes lack,
+//! support does not serve: every loading engine would need the same setting,
 //! and the daemon would parse a guest's DWARF again for each frame.
 //!
 //! The table follows the ELF file, where wasmtime ignores it, and only a lookup reads its pages. It has

@@ -9,8 +9,8 @@
 //! | `take-body` | Converts a request to a body of WASI 0.2, which synchronous code can wait for. |
 //! | `read-head`, `respond` | Short forms of `wasi:http`, also for an app that is not a process. |
 //!
-//! Images contain their interpreter, so these functions cannot change. A node of 0.5.0 lacks the last
-//! two, so an interpreter calls them only if the node has accepted the declaration of its frames.
+//! Images contain their interpreter, so these functions cannot change. An interpreter calls the last
+//! two only if the node has accepted the declaration of its frames.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -11,8 +11,7 @@
 //!
 //! Both are synchronous and come first, so no call is in progress afterwards. They must leave no
 //! handle, and change no global or table, because a snapshot has none of these. An instance reports
-//! each module that it had to load itself by reading the Spin variable `skep:loaded NUMBER`, which
-//! on an older node is only an error.
+//! each module that it had to load itself by reading the Spin variable `skep:loaded NUMBER`.
 
 use std::collections::BTreeSet;
 use std::fs::File;

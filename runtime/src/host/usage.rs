@@ -1,8 +1,7 @@
 //! What a task has used, for an interpreter's `process.cpuUsage`, `getrusage` and the like.
 //!
 //! A guest reads the figures as the Spin variable [`VARIABLE`], which is not a valid name and so
-//! hides no other. A node of 0.5.0 returns an error for it, whereas a new function would trap there.
-//! Images contain their interpreter, so fields can only be added.
+//! hides no other. Images contain their interpreter, so fields can only be added.
 
 use super::files::OPEN_FILES_MAX;
 use super::state::State;

@@ -22,7 +22,7 @@ pub struct Membership {
     pub role: NodeRole,
     /// The managers' addresses, such as `192.0.2.1:2377`.
     pub managers: Vec<String>,
-    /// The roots to trust, X.509 DER. Empty if the manager does not send them.
+    /// The roots to trust, X.509 DER.
     pub roots: Vec<Vec<u8>>,
     /// Whether the node must renew its certificate now.
     pub renew: bool,

@@ -257,7 +257,7 @@ async fn resume(
     description: &str,
     args: &BackupRestore,
 ) -> CliResult<Chosen> {
-    // A daemon of 0.3.0 also remembers the lines that name the target.
+    // A record that 0.3.0 has stored has further lines, which name the target.
     let description = description.lines().next().unwrap_or_default();
     let (name, at) = description.split_once(' ').unwrap_or((description, ""));
     let at = at.parse().ok().map(Time::from_nanos);

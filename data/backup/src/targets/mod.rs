@@ -86,7 +86,7 @@ impl Target {
         if !self.is_marker_intact(set).await? {
             let mut writer = self.replace(&layout::marker(set))?;
             writer.write(FORMAT).await?;
-            // Only Skep 0.3.0 needs the repair, and the next check tries again.
+            // A damaged marker prevents no restore, and the next check tries again.
             let _ = Box::pin(writer.finish()).await;
         }
         Ok(())

@@ -45,7 +45,7 @@ impl Home {
         }
     }
 
-    /// Serves client-only builds and 0.2.0, which expect the finished file. It needs room for a copy.
+    /// Serves client-only builds, which have no SQLite to finish the file. It needs room for a copy.
     pub(crate) async fn export(
         self: Arc<Self>,
         id: Id<StoreRecord>,

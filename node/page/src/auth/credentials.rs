@@ -10,7 +10,7 @@
 //! | the cookie | the browser's cookie jar | The same secret, for new tabs and other clients. Every value is tried. |
 //!
 //! Proxies log URLs, so the web UI sends its parameters as `Last-Event-ID: key=K&session=S;ID`.
-//! A header of their own would be lost at the swarm's `--ui-host`, where nodes of 0.3.0 pass on only
+//! A header of their own would be lost at the swarm's `--ui-host`, where nodes pass on only
 //! a fixed list. The parameters are also accepted in the query.
 
 use axum::http::{HeaderMap, HeaderValue, Uri, header};

@@ -1,5 +1,4 @@
-//! File modes, which WASI lacks. They travel in its calls, so they cost none of their own, and an
-//! interpreter that uses them still runs on a node of 0.5.0.
+//! File modes, which WASI lacks. They travel in its calls, so they cost none of their own.
 //!
 //! | an instance | result |
 //! |---|---|

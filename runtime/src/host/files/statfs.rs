@@ -1,7 +1,7 @@
 //! The size of a mount, which WASI cannot tell.
 //!
-//! A guest reads the link [`PREFIX`] followed by a path without links, and gets JSON. On a node of
-//! 0.5.0, there is no such link, whereas a new function would trap.
+//! A guest reads the link [`PREFIX`] followed by a path without links, and gets JSON.
+//! Images contain their interpreter, so this cannot change.
 
 use skep_storage::PATH_MAX;
 use wasmtime_wasi::p2::FsResult;

@@ -30,7 +30,7 @@ const PROTOCOLS_BYTES_MAX: usize = 4 << 10;
 /// The longest name in DNS.
 pub(super) const NAME_BYTES_MAX: usize = 254;
 /// The first line of `authorities` if only self-signed ones end a chain. A field would change a
-/// released record, whereas older nodes skip this line as PEM's explanatory text.
+/// WIT record that images import, whereas PEM allows this line as explanatory text.
 pub(super) const ROOTS_ONLY: &str = "Trust: self-signed\n";
 
 type Certificates = Vec<CertificateDer<'static>>;
