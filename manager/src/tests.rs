@@ -12,7 +12,7 @@ use skep_api::{
 };
 use skep_images::{ImageStore, ImagesConfig};
 use skep_manager_core::View;
-use skep_wire::pb;
+use skep_wire::{SecretOpener, pb};
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::pb::dispatcher_client::DispatcherClient;
 use tempfile::TempDir;
@@ -224,11 +224,13 @@ async fn work(
     session: String,
     seen: Arc<parking_lot::Mutex<BTreeMap<String, Vec<u8>>>>,
 ) {
-    let request = pb::AssignRequest { session_id: session.clone(), ..Default::default() };
+    let (mut opener, secrets_key) = SecretOpener::new();
+    let request = pb::AssignRequest { session_id: session.clone(), secrets_key };
     let Ok(stream) = client.assign(request).await else { return };
     let mut stream = stream.into_inner();
     let mut received: BTreeSet<(String, u32)> = BTreeSet::new();
-    while let Ok(Some(message)) = stream.message().await {
+    while let Ok(Some(mut message)) = stream.message().await {
+        opener.open(&mut message).expect("its secrets");
         let mut reports = Vec::new();
         for item in message.set {
             use pb::assignment_item::Item;

@@ -31,16 +31,15 @@ pub struct SecretOpener {
 }
 
 impl SecretSealer {
-    /// Encrypts for the node that sent this `secrets_key`. Without a key, secrets stay plaintext.
+    /// Encrypts for the node that sent this `secrets_key`.
     ///
     /// # Errors
     ///
-    /// The key is invalid.
-    pub fn new(theirs: &[u8]) -> Result<Option<Self>, WireError> {
-        let Some((private, public)) = offer().filter(|_| !theirs.is_empty()) else {
-            return Ok(None);
-        };
-        Ok(Some(Self { keys: Keys::agree(private, theirs, "AssignRequest.secrets_key")?, public }))
+    /// The key is invalid, or the system has no random numbers.
+    pub fn new(theirs: &[u8]) -> Result<Self, WireError> {
+        let failed = || WireError::malformed("AssignmentsMessage.secrets_key", "cannot be generated");
+        let (private, public) = offer().ok_or_else(failed)?;
+        Ok(Self { keys: Keys::agree(private, theirs, "AssignRequest.secrets_key")?, public })
     }
 
     /// Encrypts a message's secrets. Messages must be decrypted in the same order.

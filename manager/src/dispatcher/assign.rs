@@ -17,8 +17,7 @@ use crate::response::Messages;
 struct Sender {
     inner: Arc<Inner>,
     talk: SessionHandle,
-    /// Absent for nodes that do not offer a key.
-    secrets: Option<SecretSealer>,
+    secrets: SecretSealer,
     latest: watch::Receiver<Latest>,
     sent: Latest,
     sequence: u64,
@@ -85,9 +84,7 @@ impl Sender {
                 (_, Some(new)) => fragments.push(new.packed(change.old.and_then(shared))?),
             }
         }
-        if let Some(secrets) = &mut self.secrets {
-            secrets.seal(&mut own)?;
-        }
+        self.secrets.seal(&mut own)?;
         fragments[0] = own.encode_to_vec().into();
         Ok(Some(fragments))
     }

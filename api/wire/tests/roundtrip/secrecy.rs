@@ -20,7 +20,7 @@ fn message(secrets: &[&[u8]]) -> pb::AssignmentsMessage {
 #[test]
 fn secrets_travel_encrypted_and_arrive() {
     let (mut opener, key) = SecretOpener::new();
-    let mut sealer = SecretSealer::new(&key).expect("a key").expect("sealed");
+    let mut sealer = SecretSealer::new(&key).expect("a key");
     let sent = [message(&[b"bees", b"bees"]), message(&[]), message(&[b"", b"queen"])];
     for sent in sent {
         let mut travels = sent.clone();
@@ -36,7 +36,7 @@ fn secrets_travel_encrypted_and_arrive() {
 #[test]
 fn certificates_travel_encrypted_and_arrive() {
     let (mut opener, key) = SecretOpener::new();
-    let mut sealer = SecretSealer::new(&key).expect("a key").expect("sealed");
+    let mut sealer = SecretSealer::new(&key).expect("a key");
     let certificate = RouteCertificate { pem: KeyText("PRIVATE KEY".into()), ..Default::default() };
     let item = AssignmentItem::certificates([certificate]).remove(0);
     assert!(item.is_secret());
@@ -59,7 +59,7 @@ fn the_error_for_damaged_certificates_quotes_no_key() {
 #[test]
 fn missing_or_changed_data_is_detected() {
     let (mut opener, key) = SecretOpener::new();
-    let mut sealer = SecretSealer::new(&key).expect("a key").expect("sealed");
+    let mut sealer = SecretSealer::new(&key).expect("a key");
     let mut first = message(&[b"bees"]);
     sealer.seal(&mut first).expect("seals");
     opener.open(&mut first).expect("opens");
@@ -69,13 +69,5 @@ fn missing_or_changed_data_is_detected() {
     let error = opener.open(&mut next).expect_err("one is missing").to_string();
     assert_eq!(error, "Content.data: cannot be decrypted");
     assert!(SecretSealer::new(b"short").is_err());
-}
-
-#[test]
-fn an_older_side_is_understood() {
-    assert!(SecretSealer::new(&[]).expect("none").is_none());
-    let (mut opener, _) = SecretOpener::new();
-    let mut plain = message(&[b"bees"]);
-    opener.open(&mut plain).expect("as it is");
-    assert_eq!(plain, message(&[b"bees"]));
+    assert!(SecretSealer::new(&[]).is_err());
 }
