@@ -12,9 +12,9 @@ use skep_api::{
 };
 use skep_images::{ImageStore, ImagesConfig};
 use skep_manager_core::View;
-use skep_wire::{SecretOpener, pb};
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::pb::dispatcher_client::DispatcherClient;
+use skep_wire::{SecretOpener, pb};
 use tempfile::TempDir;
 use tonic::transport::{Channel, Endpoint, Server, Uri};
 use tonic::{Code, Request, Status, Streaming};

@@ -37,7 +37,8 @@ impl SecretSealer {
     ///
     /// The key is invalid, or the system has no random numbers.
     pub fn new(theirs: &[u8]) -> Result<Self, WireError> {
-        let failed = || WireError::malformed("AssignmentsMessage.secrets_key", "cannot be generated");
+        let failed =
+            || WireError::malformed("AssignmentsMessage.secrets_key", "cannot be generated");
         let (private, public) = offer().ok_or_else(failed)?;
         Ok(Self { keys: Keys::agree(private, theirs, "AssignRequest.secrets_key")?, public })
     }

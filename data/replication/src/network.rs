@@ -50,7 +50,11 @@ pub(crate) struct GroupHost {
 
 #[async_trait]
 impl Host for GroupHost {
-    async fn ping(&self, addr: &str, request: pb::PingRequest) -> skep_api::Result<pb::PingResponse> {
+    async fn ping(
+        &self,
+        addr: &str,
+        request: pb::PingRequest,
+    ) -> skep_api::Result<pb::PingResponse> {
         let peer = request.to;
         let response = self.links.call(addr, Call::Ping(request)).await?;
         self.faults.lock().note_peer(peer, response.is_damaged, response.lacks_room);

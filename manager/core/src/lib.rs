@@ -80,12 +80,12 @@ pub use write::admit::update_guard::{admit_readiness_report, admit_update_now};
 pub use write::admit::{
     Action, Admitted, Content, Force, NextRoot, Prune, REPLICAS_MAX, RollbackStep, SWARM_PORTS,
     ServiceWrite, StackRequest, Verb, admit_create_access, admit_create_config,
-    admit_create_network, admit_create_secret, admit_create_service, admit_init,
-    admit_kill_task, admit_owner, admit_put_image, admit_remove_access, admit_remove_config,
-    admit_remove_image, admit_remove_network, admit_remove_node, admit_remove_secret,
-    admit_remove_service, admit_remove_stack, admit_rollback_stack, admit_rotate_config,
-    admit_rotate_join_token, admit_rotate_root, admit_rotate_secret, admit_rotate_unlock_key,
-    admit_stack, admit_update_cluster, admit_update_config, admit_update_node, admit_update_secret,
+    admit_create_network, admit_create_secret, admit_create_service, admit_init, admit_kill_task,
+    admit_owner, admit_put_image, admit_remove_access, admit_remove_config, admit_remove_image,
+    admit_remove_network, admit_remove_node, admit_remove_secret, admit_remove_service,
+    admit_remove_stack, admit_rollback_stack, admit_rotate_config, admit_rotate_join_token,
+    admit_rotate_root, admit_rotate_secret, admit_rotate_unlock_key, admit_stack,
+    admit_update_cluster, admit_update_config, admit_update_node, admit_update_secret,
     admit_update_service, admit_update_settings, admit_workload, closed_ports,
     missing_imports_warning, note_action, note_deed, refuse_predefined,
 };

@@ -62,9 +62,7 @@ impl Control {
         let control = self.current_for_caller(&caller, "RunCommand").await?;
         let ((user, messages), (created, creation)) = (Call::new(from), oneshot::channel());
         // In a task of its own, so that the job is removed whenever the client disconnects.
-        tokio::spawn(skep_api::boxed(
-            async move { control.0.run(start, user, created).await },
-        ));
+        tokio::spawn(skep_api::boxed(async move { control.0.run(start, user, created).await }));
         let creation = creation.await.map_err(|_| Status::internal("the command was lost"))?;
         answer(creation.map(|()| messages))
     }

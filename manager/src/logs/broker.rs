@@ -367,7 +367,11 @@ impl Broker {
             announced.push(*id);
             open.nodes.insert(node, Progress::Expected);
             let request = Some(open.request_to(node));
-            message.begin.push(pb::Subscription { id: *id, request, source: open.scope.source.into() });
+            message.begin.push(pb::Subscription {
+                id: *id,
+                request,
+                source: open.scope.source.into(),
+            });
         }
         (!message.begin.is_empty() || !message.end.is_empty()).then_some(message)
     }

@@ -72,8 +72,10 @@ async fn behaviour_119_and_126_assignments_are_sent_in_full_then_as_batches_of_c
     const TASKS: usize = 100;
     let world = World::new().await;
     let (session, _messages) = world.session().await.expect("a session");
-    let ask =
-        |session: &str| pb::AssignRequest { session_id: session.to_owned(), secrets_key: SecretOpener::new().1 };
+    let ask = |session: &str| pb::AssignRequest {
+        session_id: session.to_owned(),
+        secrets_key: SecretOpener::new().1,
+    };
     let refused = world.dispatcher().assign(ask("strange")).await.expect_err("no such session");
     assert_eq!((refused.code(), refused.message()), (Code::InvalidArgument, "session invalid"));
     let stream = world.dispatcher().assign(ask(&session)).await.expect("assignments");
@@ -177,7 +179,8 @@ async fn a_node_that_was_removed_has_no_session_and_gets_no_other() {
     let world = World::new().await;
     join(&world).await;
     let (session, mut messages) = world.session_of(OTHER).await.expect("a session");
-    let request = pb::AssignRequest { session_id: session.clone(), secrets_key: SecretOpener::new().1 };
+    let request =
+        pb::AssignRequest { session_id: session.clone(), secrets_key: SecretOpener::new().1 };
     let mut other = world.dispatcher_to(OTHER);
     let mut tasks = other.assign(request).await.expect("assigned").into_inner();
     tasks.message().await.expect("all of it").expect("a message");

@@ -158,7 +158,8 @@ async fn work(server: Server, token: String, n: usize) {
     let mut session = dispatcher.session(request).await.unwrap().into_inner();
     let session_id = session.message().await.unwrap().unwrap().session_id;
     tokio::spawn(beat(dispatcher.clone(), session_id.clone()));
-    let request = pb::AssignRequest { session_id: session_id.clone(), secrets_key: SecretOpener::new().1 };
+    let request =
+        pb::AssignRequest { session_id: session_id.clone(), secrets_key: SecretOpener::new().1 };
     let mut assigned = dispatcher.assign(request).await.unwrap().into_inner();
     let first = tokio::time::Instant::now() + FAILURE_PERIOD * (n as u32) / (NODES as u32);
     let mut failures = tokio::time::interval_at(first, FAILURE_PERIOD);

@@ -12,8 +12,7 @@ use crate::code::target::{OWN, Target, engine_groups};
 use crate::{CompileLimits, Compiler, PrepareError};
 
 /// The engines of 0.1.0, 0.2.0 and 0.3.0, whose binaries do not name them.
-const UNNAMED_ENGINES: [&str; 3] =
-    ["wasmtime-48.0.8-1", "wasmtime-48.0.8-2", "wasmtime-48.0.12-3"];
+const UNNAMED_ENGINES: [&str; 3] = ["wasmtime-48.0.8-1", "wasmtime-48.0.8-2", "wasmtime-48.0.12-3"];
 
 /// The compiler for one engine.
 pub(super) enum EngineCompiler {

@@ -1,10 +1,10 @@
-//! Admits joins, and changes to the certificate authority.
+//! Creates nodes, and admits changes to the certificate authority.
 
 use std::time::Duration;
 
 use skep_api::{
-    Authority, ClusterSpec, Error, ErrorKind, Id, Meta, Node, NodeDescription,
-    NodeRole, NodeSpec, NodeStatus, Result, RootCa, RootRotation, SecretBytes, Time,
+    Authority, ClusterSpec, Error, ErrorKind, Id, Meta, Node, NodeDescription, NodeRole, NodeSpec,
+    NodeStatus, Result, RootCa, RootRotation, SecretBytes, Time,
 };
 
 use crate::state::{Change, Object, View};

@@ -1,6 +1,4 @@
-use skep_api::{
-    Authority, Id, Meta, NodeRole, RootCa, RootRotation, SecretBytes, Time,
-};
+use skep_api::{Authority, Id, Meta, NodeRole, RootCa, RootRotation, SecretBytes, Time};
 
 use crate::tests::{Cluster, authority, cluster, secret};
 use crate::*;
