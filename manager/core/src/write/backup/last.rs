@@ -55,7 +55,7 @@ pub fn volume_use(view: &View, node: Id<Node>, name: &str) -> VolumeUse {
     let is_ending = |task: &&Task| {
         !task.status.state.is_terminal()
             && (task.desired > TaskState::Running
-                || view.service(task.service).is_none_or(|service| is_stopped(service)))
+                || view.service(task.service).is_none_or(is_stopped))
     };
     let mut specs = view.tasks_on(node.id).filter(is_ending).filter_map(|task| view.spec_of(task));
     match specs.any(|spec| source_of(view, spec, name).is_some()) {
