@@ -282,10 +282,10 @@ fn a_follower_gets_the_lines_of_a_node_that_was_down_at_first() {
 }
 
 #[test]
-fn the_daemon_log_of_a_released_or_absent_node_is_an_error() {
+fn the_daemon_log_of_an_absent_node_is_an_error() {
     let mut swarm = Swarm::new();
     swarm.lose(2);
-    for (node, words) in [(1, "n1 runs a release"), (2, "n2 is not available"), (3, "not found")] {
+    for (node, words) in [(2, "n2 is not available"), (3, "not found")] {
         let error = expect_daemon_log(&swarm.view(), &[Id::from_u128(node)].into()).unwrap_err();
         assert!(error.message.contains(words), "{error}");
     }
@@ -310,11 +310,11 @@ async fn a_follower_resumes_after_the_last_line_of_a_node_that_returns() {
 }
 
 #[test]
-fn the_profile_of_a_task_on_a_released_or_absent_node_is_an_error() {
+fn the_profile_of_a_task_on_an_absent_node_is_an_error() {
     let mut swarm = Swarm::new();
     swarm.run_on(2, 2);
     swarm.lose(2);
-    for (task, words) in [(201, "n1 runs a release"), (202, "n2 is not"), (203, "not found")] {
+    for (task, words) in [(202, "n2 is not"), (203, "not found")] {
         let task = Id::<Task>::from_u128(task).to_string();
         let error = super::profiles::check(&swarm.view(), &task).unwrap_err();
         assert!(error.message.contains(words), "{error}");

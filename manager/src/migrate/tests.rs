@@ -215,7 +215,8 @@ fn a_pruned_service_keeps_the_address_of_its_port() {
 fn deploy(view: &View, port: PortConfig, workload: &Workload, imports: &[&str]) -> Vec<Change> {
     let mut spec = ServiceSpec { name: "s_web".to_owned(), ..ServiceSpec::default() };
     "web:1".clone_into(&mut spec.task.component.image);
-    spec.endpoint.ports.push(PortConfig { target: 80, published: 8080, ..port });
+    let mode = skep_api::PublishMode::Host;
+    spec.endpoint.ports.push(PortConfig { target: 80, published: 8080, mode, ..port });
     let request = StackRequest { stack: "s".into(), services: vec![spec], ..Default::default() };
     let mut changes = admit_stack(view, request, &mut IdGen::from_u64(view.version())).unwrap().0;
     for change in &mut changes {

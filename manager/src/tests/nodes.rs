@@ -81,7 +81,9 @@ async fn behaviour_119_and_126_assignments_are_sent_in_full_then_as_batches_of_c
     let stream = world.dispatcher().assign(ask(&session)).await.expect("assignments");
     let mut stream = stream.into_inner();
     let first = stream.message().await.expect("a message").expect("all of it");
-    assert!(first.complete && first.set.is_empty(), "{first:?}");
+    let items = Vec::from_iter(first.set.iter().map(|it| &it.item));
+    assert!(matches!(items[..], [Some(pb::assignment_item::Item::Node(_))]), "{first:?}");
+    assert!(first.complete);
 
     create(&world, &spec("web", TASKS as u64)).await;
     let (mut last, mut messages) = (first.results_in, 0);

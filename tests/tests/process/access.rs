@@ -143,7 +143,9 @@ fn swarm() -> Result<(Daemon, u16, Tokens)> {
         let made = daemon.skep(&["access", "create", "--role", role.name(), role.name()])?.ok()?;
         Ok((role, made.trim().to_owned()))
     };
-    let tokens = Role::ALL.into_iter().map(token).collect::<Result<_>>()?;
+    // A provisioner is not a lesser viewer, and has its own tests.
+    let roles = Role::ALL.into_iter().filter(|role| *role != Role::Provisioner);
+    let tokens = roles.map(token).collect::<Result<_>>()?;
     Ok((daemon, port, tokens))
 }
 

@@ -487,12 +487,17 @@ fn check_store(daemon: &Daemon, service: &str, mark: &str) -> Result<()> {
     Ok(())
 }
 
-fn check(daemon: &Daemon, files: &Path) -> Result<()> {
+fn check_lists(daemon: &Daemon, files: &Path) -> Result<()> {
     for list in ["services", "configs", "secrets", "networks"] {
         let before: Value = serde_json::from_slice(&fs::read(files.join(format!("{list}.json")))?)?;
         let now = http::get_unix(&daemon.socket(), &format!("/{list}"))?.json()?;
         ensure!(contains(&now, &before), "{list} were {before:#} and are {now:#}");
     }
+    Ok(())
+}
+
+fn check(daemon: &Daemon, files: &Path) -> Result<()> {
+    check_lists(daemon, files)?;
     // An update is accepted only with the content that the secret has.
     let secret = http::get_unix(&daemon.socket(), "/secrets/key")?.json()?;
     let path = format!("/secrets/key/update?version={}", secret["Version"]["Index"]);

@@ -3,6 +3,7 @@
 mod mesh_ping;
 mod node_job;
 mod packed;
+mod protocol;
 mod redact;
 mod request_limits;
 mod rewrite;

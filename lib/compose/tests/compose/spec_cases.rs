@@ -213,7 +213,7 @@ fn texts_are_numbers_and_older_keys_are_deploy() {
         json!({"replicas": 3, "resources": resources,
         "restart_policy": {"condition": "none"}})
     );
-    assert_eq!(a["ports"], json!([{"target": 80, "published": 8080}]));
+    assert_eq!(a["ports"], json!([{"target": 80, "published": 8080, "host_ip": "1.1.1.1"}]));
     assert_eq!(a["extra_hosts"], json!(["h:1.1.1.1", "h:2.2.2.2"]));
     assert_eq!(a["secrets"], json!([{"source": "s", "mode": 0o440}]));
     assert_eq!(

@@ -41,6 +41,11 @@ impl View {
         self.0.level.max(1)
     }
 
+    /// The change that raises the level to that of this version, if it is lower.
+    pub(crate) fn raise_level(&self) -> Option<super::Change> {
+        (self.level() < super::FEATURE_LEVEL).then_some(super::Change::Level(super::FEATURE_LEVEL))
+    }
+
     /// The swarm, once there is one.
     pub fn cluster(&self) -> Option<&Cluster> {
         self.0.clusters.iter().next().map(Arc::as_ref)

@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use skep_tests::{Daemon, Setup, http, wait_for};
 
-use super::{FIFTH, FIRST, SEVENTH, SIXTH, unpack};
+use super::{FIFTH, FIRST, SEVENTH, SIXTH, check_lists, unpack};
 
 /// The newest revision of that stack.
 const SHOP: &str = r#"
@@ -56,7 +56,6 @@ pub(super) fn check_unchanged(commit: &str, daemon: &Daemon, files: &Path) -> Re
     let state = || {
         let mut lines = Vec::new();
         for service in &services {
-            // A daemon that has just started may still list a task of its previous run.
             let running = |line: &&str| line.contains(" Running Running");
             let format = "--format={{.ID}} {{.DesiredState}} {{.CurrentState}}";
             let tasks = || daemon.skep(&["service", "ps", format, service])?.ok();
@@ -68,16 +67,15 @@ pub(super) fn check_unchanged(commit: &str, daemon: &Daemon, files: &Path) -> Re
         }
         anyhow::Ok(lines)
     };
-    let session =
-        || daemon.skep(&["node", "ls", "-f", "name=released", "--format={{.Status}}"])?.ok();
-    wait_for("the node's session", session, |status| status == "Ready\n")?;
+    check_lists(daemon, files)?;
     let before = state()?;
     daemon.skep(&["service", "update", "web"])?.ok()?;
     for (stack, file) in &stacks {
         daemon.skep_input(&["stack", "deploy", "-c", "-", stack], file.as_bytes())?.ok()?;
     }
     assert_eq!(state()?, before);
-    Ok(())
+    // The update has raised the service's version, which later checks compare.
+    Ok(fs::write(files.join("services.json"), http::get_unix(&daemon.socket(), "/services")?.body)?)
 }
 
 /// The values that release 0.7.0 stored inside other fields.

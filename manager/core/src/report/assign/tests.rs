@@ -12,10 +12,7 @@ use crate::{ServiceWrite, admit_update_service};
 
 fn on(cluster: &Cluster, node: &str) -> BTreeMap<AssignmentKey, AssignmentItem> {
     let view = cluster.view();
-    let mut items = assignments(&view, view.find_node(node).expect(node).id);
-    // Every node gets its settings.
-    items.remove(&AssignmentKey::Node);
-    items
+    assignments(&view, view.find_node(node).expect(node).id)
 }
 
 fn tasks(items: &BTreeMap<AssignmentKey, AssignmentItem>) -> Vec<Assignment> {

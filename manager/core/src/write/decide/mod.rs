@@ -101,7 +101,7 @@ use crate::query::dirty::Dirty;
 use crate::query::live::retention::{self, Author};
 use crate::query::live::{connectivity, retaining};
 use crate::query::{rollout, targets};
-use crate::state::{Change, Draft, FEATURE_LEVEL, NodeFaults, Resuming, Rollout, Rotation, View};
+use crate::state::{Change, Draft, NodeFaults, Resuming, Rollout, Rotation, View};
 use crate::write::calendar::expiry;
 use crate::write::{enrolment, rollback_workload, tenancy, volumes};
 
@@ -389,10 +389,10 @@ impl Pass<'_> {
     }
 
     /// Raises the stored feature level to that of this version.
-    fn level(&mut self) {
-        if self.stored.level() < FEATURE_LEVEL {
+    fn upgrade(&mut self) {
+        if let Some(raise) = self.stored.raise_level() {
             self.left.merge(&Dirty::everything());
-            self.draft.close(vec![Change::Level(FEATURE_LEVEL)]);
+            self.draft.close(vec![raise]);
         }
     }
 

@@ -56,7 +56,7 @@ impl Pass<'_> {
         let nodes = self.nodes();
         self.volumes(&services, !(nodes.is_empty() && given.records.is_empty()));
         // After the volumes, whose conversion reads the stored level.
-        self.level();
+        self.upgrade();
         self.slots();
         if given.has_calendar(self.stored) {
             self.step(|view, now, _| schedule::rewind(view, now));
