@@ -45,7 +45,7 @@ const CALLS: &[(Role, &str, &[&str])] = &[
     ]),
     (Viewer, "LocalNode", &[
         "OpenPage", "ListTasksHere", "ReadLogsHere", "ListImages", "GetImage", "ListVolumes", "GetVolume",
-        "DiskUsage", "TaskUsage", "ListLocalCopies", "ListDependents",
+        "DiskUsage", "TaskUsage", "ListLocalCopies", "ListDependents", "ListLocalStores",
     ]),
     (Admin, "LocalTasks", &["ListLocalTasks", "KillLocalTask"]),
     (Viewer, "Logs", &["Read"]),
