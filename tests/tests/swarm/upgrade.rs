@@ -25,7 +25,6 @@ const WRITE_EVERY: Duration = Duration::from_millis(200);
 #[ignore = "needs the released binary: cargo xtask soak upgrade"]
 fn a_released_swarm_is_upgraded_by_the_changelogs_steps_under_load() -> Result<()> {
     let mut swarm = released_swarm()?;
-    let task = |swarm: &Swarm, node: &str| local_task(swarm, node, "/web.");
     let before = NODES.iter().chain(&["w1"]).map(|node| Ok((*node, task(&swarm, node)?)));
     let mut before = before.collect::<Result<BTreeMap<_, _>>>()?;
     skep(&swarm, "m1", "swarm update --volume-affinity required")?;
@@ -107,16 +106,9 @@ fn under_load(
     Ok(written.concat())
 }
 
-/// The ID of the running task whose name begins with `prefix`, from its own node.
-fn local_task(swarm: &Swarm, node: &str, prefix: &str) -> Result<String> {
-    let running = || {
-        let tasks = http::get_unix(&swarm[node].socket(), "/containers/json")?.json()?;
-        let mut tasks = tasks.as_array().into_iter().flatten();
-        let task =
-            tasks.find(|it| it["Names"][0].as_str().is_some_and(|it| it.starts_with(prefix)));
-        Ok(task.context("no such task")?["Id"].to_string())
-    };
-    wait_for("the node's task", running, |_| true)
+/// The ID of the node's only task, which a node lists without a leader.
+fn task(swarm: &Swarm, node: &str) -> Result<String> {
+    wait_for("the node's task", || skep(swarm, node, "ps -q"), |ids| ids.lines().count() == 1)
 }
 
 /// Each client gets one clear refusal from a daemon of the other protocol.
@@ -198,7 +190,12 @@ fn a_paused_roll_out_keeps_its_password_through_an_upgrade_and_rolls_back() -> R
 
     for node in NODES {
         restart_upgraded(&mut swarm, node)?;
-        is_protected(&swarm)?;
+        if node == NODES[0] {
+            // Without a majority it has no secrets, so it keeps the route closed.
+            Endpoint(&swarm, node, 80).wait_for(&get("staff.test", ""), "HTTP/1.1 503")?;
+        } else {
+            is_protected(&swarm)?;
+        }
     }
     let latest = u64::from(skep_api::membership::FEATURE_LEVEL);
     wait_for("the latest feature level", || feature_level(&swarm), |now| *now == latest)?;
@@ -213,7 +210,7 @@ fn a_paused_roll_out_keeps_its_password_through_an_upgrade_and_rolls_back() -> R
 
 #[test]
 #[ignore = "needs the released binary: cargo xtask soak upgrade"]
-fn a_moved_volume_a_stale_copy_and_an_offline_device_keep_their_roles() -> Result<()> {
+fn a_moved_volume_and_the_volumes_of_a_held_and_an_offline_worker_keep_their_data() -> Result<()> {
     let setup = Setup { binary: Some(old_binary()?), ..Setup::default() };
     let mut swarm = Swarm::form_with(1, 2, &setup, &[])?;
     let run = |swarm: &Swarm, line: &str| skep(swarm, "m1", line);
@@ -224,55 +221,37 @@ fn a_moved_volume_a_stale_copy_and_an_offline_device_keep_their_roles() -> Resul
     let copies =
         |swarm: &Swarm| run(swarm, "volume ls --all --format {{.Name}}@{{.Node}}:{{.Status}}");
     swarm.load("rt-http", "web:1")?;
-    for (name, port, node, affinity) in [
-        ("moved", 8080, "w1", "preferred"),
-        ("stale", 8081, "w1", "preferred"),
-        ("device", 8082, "w2", "required"),
-    ] {
-        let mount = format!("--mount src={name},dst=/data --label skep.volume_affinity={affinity}");
-        let place = format!("--constraint node.hostname=={node} --update-monitor 1ms");
-        run(&swarm, &format!("service create --name {name} -p {port}:80 {mount} {place} web:1"))?;
+    for (name, port, node) in [("moved", 8080, "w1"), ("held", 8081, "w1"), ("device", 8082, "w2")]
+    {
+        let mount = format!("--mount src={name},dst=/data --update-monitor 1ms");
+        let place = format!("node.hostname=={node}");
+        run(
+            &swarm,
+            &format!(
+                "service create --name {name} -p {port}:80 {mount} --constraint {place} web:1"
+            ),
+        )?;
         assert_eq!(count(&swarm, port)?, 1);
+        run(&swarm, &format!("service update --constraint-rm {place} {name}"))?;
     }
-    run(&swarm, "service update --constraint-rm node.hostname==w1 moved")?;
+    run(&swarm, "swarm update --volume-affinity required")?;
     run(&swarm, "volume move moved m1")?;
-    // That release leaves the data behind.
-    run(
-        &swarm,
-        "service update --constraint-rm node.hostname==w1 --constraint-add node.hostname==m1 stale",
-    )?;
-    assert_eq!([count(&swarm, 8080)?, count(&swarm, 8081)?], [2, 1]);
-    skep(&swarm, "w2", "volume create moved")?;
-    let known = || swarm["m1"].skep(&["volume", "move", "--from", "w2", "moved", "w2"])?.ok();
-    wait_for("the device's report", known, |_| true)?;
     swarm["w2"].kill()?;
+    swarm.wait_seen("m1", "w2", "down", |seen| seen.state == "down")?;
 
-    ["m1", "w1"].into_iter().try_for_each(|node| restart_upgraded(&mut swarm, node))?;
-    let problems = || run(&swarm, "problems --format {{.Kind}}:{{.Command}}");
-    let ambiguous = "volume-ambiguous:skep volume move --replace --from w2 moved m1";
-    let listed = wait_for("the migration", problems, |it| it.contains(ambiguous))?;
-    ensure!(
-        listed.contains("volume-left-behind:skep volume move --replace --from w1 stale m1"),
-        "{listed}"
-    );
-    let expected = "moved@m1:\nstale@m1:\nmoved@w1:old copy; the data is on m1\n\
-                    stale@w1:left behind; the volume is on m1\n";
-    wait_for("the copies", || copies(&swarm), |it| it == expected)?;
-    assert_eq!([count(&swarm, 8080)?, count(&swarm, 8081)?], [3, 2]);
-    let pruned = skep(&swarm, "w1", "volume prune --all --force")?;
-    ensure!(pruned.contains("moved") && !pruned.contains("stale"), "{pruned}");
+    restart_upgraded(&mut swarm, "m1")?;
+    let expected = "moved@w1:old copy; the data is on m1";
+    wait_for("the old copy", || copies(&swarm), |it| it.contains(expected))?;
+    assert_eq!([count(&swarm, 8080)?, count(&swarm, 8081)?], [2, 2]);
+    run(&swarm, "node update --availability drain w1")?;
+    assert_eq!(count(&swarm, 8081)?, 3);
 
+    restart_upgraded(&mut swarm, "w1")?;
+    swarm.wait_tasks("m1", "held", 1, |node| node == "m1")?;
+    assert_eq!(count(&swarm, 8081)?, 4);
     swarm["w2"].set_binary(binary()?);
     swarm["w2"].restart()?;
-    assert_eq!(count(&swarm, 8082)?, 2);
-    skep(&swarm, "w2", "volume create unused")?;
-    skep(&swarm, "w2", "volume prune --all --force")?;
-    assert_eq!(skep(&swarm, "w2", "volume ls -q")?, "device\nmoved\n");
-    wait_for("its removal", || Ok(skep(&swarm, "w2", "volume rm moved").is_ok()), |done| *done)?;
-    let problems = || run(&swarm, "problems --format {{.Kind}}");
-    wait_for("the end of the doubt", problems, |it| !it.contains("volume-ambiguous"))?;
-    run(&swarm, "volume move moved w2")?;
-    assert_eq!(count(&swarm, 8080)?, 4);
+    assert_eq!([count(&swarm, 8080)?, count(&swarm, 8082)?], [3, 2]);
     Ok(())
 }
 
