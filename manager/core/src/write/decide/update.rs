@@ -324,7 +324,11 @@ fn next_by_own_tasks(view: &View, service: &Service, now: Time) -> Next {
     } else if !work.is_empty() {
         let takes_over = in_flight.overtaken(now).any(|slot| is_due(&slot));
         let takeover = takes_over.then(|| in_flight.takeover_at(&policy, now)).flatten();
-        takeover.into_iter().chain(in_flight.room_at(&policy, now)).min()
+        let room_at = takeover.into_iter().chain(in_flight.room_at(&policy, now)).min();
+        match room_at.and_then(|at| proof::retrial(view, service, &policy, &in_flight, at)) {
+            Some(Next::Wait(longer)) => longer.until,
+            _ => room_at,
+        }
     } else if let Some(reason) = awaited(view, service, &outdated) {
         return Next::Wait(UpdateWait { reason, until: in_flight.fails_at(&policy) });
     } else {

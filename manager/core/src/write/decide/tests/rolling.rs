@@ -127,6 +127,17 @@ fn check_parallelism(view: &View, now: Time) {
     }
 }
 
+#[test]
+fn an_update_that_waits_for_a_retrial_is_not_woken_when_it_only_has_room() {
+    let steps = "update web image=web:2; state web.2 failed; decide; obey 0; obey 0; decide; obey 0; \
+                 wait 5; update web label=x; rm web.3; decide";
+    let cluster = play(&Vec::from_iter(steps.split("; ").map(str::to_owned)));
+    let view = cluster.view();
+    let web = view.service_named("web").unwrap();
+    let until = crate::waits_for(&view, web, cluster.now).and_then(|it| it.until).unwrap();
+    assert!(crate::waits_for(&view, web, until).is_none());
+}
+
 proptest! {
     // The same cases on every machine; a longer search sets another seed and more of them.
     #![proptest_config(ProptestConfig {
