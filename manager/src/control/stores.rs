@@ -252,6 +252,11 @@ fn home(view: &View, record: StoreRecord) -> (String, bool) {
 
 fn unavailable(view: &View, record: StoreRecord) -> Error {
     let node = home(view, record).0;
+    if record.home.node().and_then(|id| view.node(id)).is_some_and(skep_api::Node::is_held) {
+        let message = format!("the store's home node {node} needs an upgrade");
+        return Error::new(ErrorKind::Unavailable, message)
+            .hint("upgrade it to the managers' version of Skep; tasks can still use the store");
+    }
     let condition = serving_node(view, record).and_then(|node| disk_condition(view, node));
     let cause = condition.map(|condition| format!(" (its {condition})")).unwrap_or_default();
     let message = format!("the store's home node {node} is not available{cause}");

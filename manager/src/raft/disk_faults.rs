@@ -79,15 +79,13 @@ impl Group {
     /// The error that users get while the swarm has no leader, with a disk that causes it.
     pub(crate) fn no_leader(&self) -> Error {
         let error = no_leader();
-        let view = self.reader().view();
-        let others = view.nodes().filter(|node| node.seat.is_some() && node.id != self.member.node);
-        let earlier = others.filter(|node| node.has_earlier_protocol());
-        let names = Vec::from_iter(earlier.map(|node| node.description.hostname.as_str()));
-        if !names.is_empty() {
+        // The state cannot tell, because a manager without a leader may have applied none.
+        let earlier = Vec::from_iter(self.member.links.earlier.lock().iter().cloned());
+        if !earlier.is_empty() {
             return error.hint(format!(
                 "tasks keep running; this manager waits until most managers run its release: upgrade \
-                 and restart {}",
-                names.join(", ")
+                 and restart the managers at {}",
+                earlier.join(", ")
             ));
         }
         let Some(disk) = self.blocking_disk() else { return error };

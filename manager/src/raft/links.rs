@@ -1,6 +1,6 @@
 //! Channels to other managers, by their address.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +26,8 @@ pub trait Dial: Send + Sync + 'static {
 pub(crate) struct Links {
     dial: Arc<dyn Dial>,
     channels: Mutex<BTreeMap<String, Link>>,
+    /// The addresses whose last ping was refused by a manager of an earlier protocol.
+    pub(super) earlier: Mutex<BTreeSet<String>>,
 }
 
 /// The channel to one address.
@@ -38,7 +40,7 @@ struct Link {
 
 impl Links {
     pub(crate) fn new(dial: Arc<dyn Dial>) -> Self {
-        Self { dial, channels: Mutex::default() }
+        Self { dial, channels: Mutex::default(), earlier: Mutex::default() }
     }
 
     /// The channel to that address.

@@ -58,7 +58,12 @@ impl Host for ManagerHost {
         let channel = self.links.to(addr);
         let sent_at = Instant::now();
         let mut client = RaftClient::new(channel.clone());
-        let response = client.ping(request).await.map_err(|status| from_status(&status))?;
+        let response = client.ping(request).await;
+        match response.as_ref().err().and_then(skep_wire::earlier_daemon) {
+            Some(_) => self.links.earlier.lock().insert(addr.to_owned()),
+            None => self.links.earlier.lock().remove(addr),
+        };
+        let response = response.map_err(|status| from_status(&status))?;
         self.links.record_response(addr, channel, sent_at);
         Ok(response.into_inner())
     }

@@ -2,12 +2,43 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{ServiceSpec, StoreScope, StoreSpec};
+use skep_api::{Service, ServiceSpec, StoreScope, StoreSpec, Task};
 
 use crate::state::labels::RunOf;
+use crate::state::{ServiceSettings, View};
 
 /// Marks an owner that is a service outside any stack.
 pub(crate) const LONE: &str = "service:";
+
+/// The names of the interfaces that use stores contain one of these.
+const STORE_INTERFACES: [&str; 3] = ["wasi:keyvalue/", "/key-value", "/sqlite"];
+
+pub(crate) fn uses_stores(service: &Service) -> bool {
+    let mut needs = service.workload.iter().flat_map(|workload| workload.requirements());
+    needs.any(|need| STORE_INTERFACES.iter().any(|part| need.contains(part)))
+}
+
+pub(crate) fn stack<'a>(service: &'a Service, settings: &'a ServiceSettings) -> Option<&'a str> {
+    // A service from before objects had owners has only the label.
+    let owner = Some(service.meta.stack.as_str()).filter(|stack| !stack.is_empty());
+    owner.or_else(|| stack_label(settings))
+}
+
+fn stack_label(settings: &ServiceSettings) -> Option<&str> {
+    Some(settings.stack.as_str()).filter(|stack| !stack.is_empty())
+}
+
+pub(crate) fn task_owner(view: &View, task: &Task) -> Option<String> {
+    let spec = view.spec_of(task)?;
+    let settings = view.task_settings(task)?;
+    Some(match view.service(task.service) {
+        Some(service) => owner(stack(service, &view.service_settings(service)), spec),
+        // Only the spec of a removed service is left. A stack-scoped credential cannot forge the
+        // label, but can leave it out of a service named `STACK_...`.
+        None if lone_name(spec).contains('_') => stack_label(settings)?.to_owned(),
+        None => owner(stack_label(settings), spec),
+    })
+}
 
 /// The owner of the stores of a service in `stack`.
 pub(crate) fn owner(stack: Option<&str>, spec: &ServiceSpec) -> String {

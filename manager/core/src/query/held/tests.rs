@@ -1,9 +1,12 @@
-use skep_api::{NodeState, TaskState};
+use skep_api::{Id, NodeState, StoreRecord, TaskState, Workload, WorkloadKind};
 
 use crate::report::problems;
 use crate::tests::{Cluster, cluster};
-use crate::{Force, admit_remove_node, begin_store_survey, explain_service, waits_for};
+use crate::{
+    Change, Force, Object, admit_remove_node, begin_store_survey, explain_service, waits_for,
+};
 
+const KEY_VALUE: &str = "wasi:keyvalue/store@0.2.0-draft";
 const SETTLE: &str = "run\nwait 90000\nlead\nrun\nwait 90\nrun\nwait 90\nrun";
 
 /// `web` runs on the held node `a`, as a new leader finds it. Node `b` is free.
@@ -132,5 +135,34 @@ fn a_manager_that_a_recovery_has_left_out_is_not_held() {
         play(&mut swarm, "node a worker unseated");
         assert_eq!(swarm.view().find_node("a").unwrap().status.state, state);
         assert_eq!(wanted(&swarm), expected);
+    }
+}
+
+#[test]
+fn the_users_of_a_store_on_a_held_node_stay_where_it_admits_them() {
+    for (script, expected) in [
+        ("update web replicas=4", "a b b b"),
+        ("update web replicas=4; node a upgraded ready; update web replicas=5", "a b b b c"),
+        ("node a drain", "a b"),
+        ("node b drain", "- a"),
+    ] {
+        let mut swarm = cluster("node a\nnode b\nsvc web replicas=2\nrun\nnode c");
+        let view = swarm.view();
+        let mut web = view.service_named("web").unwrap().clone();
+        let mut workload = Workload::new(WorkloadKind::Http, "wasip2");
+        workload.capabilities.insert(KEY_VALUE.to_owned());
+        web.workload = Some(workload);
+        let home = view.find_node("a").unwrap().id.into();
+        let store = StoreRecord { id: Id::from_u128(1), home };
+        let store = view.put_record("service:web/default", "", &store);
+        let mut changes = vec![Change::Update(Object::Service(web)), store];
+        for mut node in view.nodes().cloned() {
+            node.description.advertise(&["wasip2"], &["http"], &[KEY_VALUE]);
+            changes.push(Change::Update(Object::Node(node)));
+        }
+        swarm.apply(changes);
+        swarm.run("node a old unknown\nrun");
+        play(&mut swarm, script);
+        assert_eq!(wanted(&swarm), expected, "{script}");
     }
 }

@@ -117,6 +117,7 @@ fn reason(view: &View, task: &Task, spec: &ServiceSpec, node: &Node, filter: Fil
         Filter::Restore => {
             "lacks the service's data until `skep backup restore` is complete".into()
         }
+        Filter::HeldStore => "cannot use a store until the store's home is upgraded".to_owned(),
         Filter::Files => "lacks the files that the task has on another node".to_owned(),
         Filter::Blobs => "lacks the blobs of the other replicas; a bucket shares them".to_owned(),
         Filter::Tenant => "is not allowed by the tenant's policy".to_owned(),

@@ -21,8 +21,8 @@ pub(super) const NODE_DOWN: &str = "node-down";
 pub(super) fn problems(view: &View, node: &Node, now: Time) -> Vec<Problem> {
     let (id, name) = (node.id.to_string(), &node.description.hostname);
     if node.is_held() {
-        let cause = "the node needs an upgrade to the managers' version of Skep; until then its tasks \
-                     keep serving, while its backups, routes and certificates go stale";
+        let cause = "the node needs an upgrade to the managers' version of Skep; until then they leave \
+                     its tasks alone and cannot see them, and its backups, routes and certificates go stale";
         let problem = Problem::new("node-unreachable", &id, name, cause, now);
         return vec![problem.with_command("skep node ls")];
     }
@@ -31,7 +31,10 @@ pub(super) fn problems(view: &View, node: &Node, now: Time) -> Vec<Problem> {
         return Vec::new();
     }
     if node.status.state == NodeState::Down {
-        let cause = "the node has stopped reporting to the managers";
+        let cause = match node.has_earlier_protocol() {
+            true => "the node has stopped reporting, and needs an upgrade before it can return",
+            false => "the node has stopped reporting to the managers",
+        };
         let problem = Problem::new(NODE_DOWN, &id, name, cause, node.status.since);
         return vec![problem.with_command(format!("skep node ps {id}"))];
     }

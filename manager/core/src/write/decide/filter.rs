@@ -27,6 +27,7 @@ pub(crate) enum Filter {
     Restore,
     Files,
     Blobs,
+    HeldStore,
     Tenant,
     Compiler,
     Resources,
@@ -67,6 +68,7 @@ impl Filter {
             Self::Restore => format!("data not yet restored on {on}"),
             Self::Files => format!("the task's files are not on {on}"),
             Self::Blobs => format!("the other replicas' blobs are not on {on}"),
+            Self::HeldStore => format!("a store's home needs an upgrade before it admits {on}"),
             Self::Tenant => format!("tenant policy not satisfied on {on}"),
             Self::Compiler => format!("no manager compiles for {on}"),
             Self::Resources => format!("insufficient resources on {on}"),
@@ -102,6 +104,8 @@ pub(super) struct Want<'a> {
     pub(super) outdated: BTreeSet<Id<Node>>,
     /// The node that has the files of a standalone task.
     files_on: Option<Id<Node>>,
+    /// The only nodes that the held home of its store admits.
+    store_clients: Option<BTreeSet<Id<Node>>>,
     /// Whether all replicas share the blobs in a volume.
     shares_blobs: bool,
     hold: Hold,
@@ -135,6 +139,7 @@ impl<'a> Want<'a> {
                 .and_then(|last| view.node(last.node?))
                 .filter(|node| crate::query::constraint::all_hold(spec, node))
                 .map(|node| node.id),
+            store_clients: crate::query::held::store_clients(view, task),
             shares_blobs: crate::write::admit::blobs::stays_on_one_node(view, spec),
             hold: Hold::of(view, task.service),
             compat: view.compat(),
@@ -168,6 +173,8 @@ impl<'a> Want<'a> {
             Some(Filter::Restore)
         } else if self.files_on.is_some_and(|it| it != node.id) {
             Some(Filter::Files)
+        } else if self.lacks_store(node.id) {
+            Some(Filter::HeldStore)
         } else if !self.is_allowed(node) {
             Some(Filter::Tenant)
         } else if !self.can_get_code(candidates.summary(index)) {
@@ -196,6 +203,9 @@ impl<'a> Want<'a> {
         if self.files_on.is_some_and(|it| it != candidates.summary(index).id) {
             return Some(Filter::Files);
         }
+        if self.lacks_store(candidates.summary(index).id) {
+            return Some(Filter::HeldStore);
+        }
         if self.parts_from_blobs(candidates, index) {
             return Some(Filter::Blobs);
         }
@@ -212,6 +222,10 @@ impl<'a> Want<'a> {
             return Some(Filter::Resources);
         }
         self.port_or_replica_failure(candidates, index, None)
+    }
+
+    fn lacks_store(&self, node: Id<Node>) -> bool {
+        self.store_clients.as_ref().is_some_and(|clients| !clients.contains(&node))
     }
 
     /// Whether the node has a condition, or is likely to refuse a bind mount.

@@ -14,12 +14,10 @@ use skep_api::{Error, Id, Node, Result, Service, StoreScope, StoreSpec, SwarmSet
 use super::conversion::is_replicated_when_new;
 use super::members::{LABEL, is_labelled, nominees, replicating_tenants, usable_nominees};
 use super::{MEMBERS_MIN, members};
+use crate::query::stores::uses_stores;
 use crate::query::tenancy::allowed::allows_node;
 use crate::state::{Change, Object, Trial, View, refused};
 use crate::write::stores::StoreName;
-
-/// The names of the interfaces that use stores contain one of these.
-const STORE_INTERFACES: [&str; 3] = ["wasi:keyvalue/", "/key-value", "/sqlite"];
 
 /// Checks `changes`, whose owners are set.
 pub(crate) fn admit_replication(view: &View, changes: &[Change]) -> Result<()> {
@@ -101,11 +99,6 @@ fn asks_for_copies(view: &View, service: &Service, name: &StoreName) -> bool {
         (Ok(_), _) => false,
         (Err(_), _) => opens && is_replicated_when_new(view, name),
     }
-}
-
-fn uses_stores(service: &Service) -> bool {
-    let mut needs = service.workload.iter().flat_map(|workload| workload.requirements());
-    needs.any(|need| STORE_INTERFACES.iter().any(|part| need.contains(part)))
 }
 
 /// Fails unless enough nodes can hold copies.

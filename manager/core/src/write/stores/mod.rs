@@ -33,7 +33,7 @@ pub use self::plan::StorePlan;
 pub use self::report::{HeldStore, ReportOutcome, StoreReport};
 use crate::query::needs::Resource;
 use crate::query::nodes::places;
-use crate::query::stores::{self, LONE, lone_name, owner};
+use crate::query::stores::{self, LONE, lone_name, owner, stack, task_owner};
 use crate::query::tenancy::allowed::allows_node;
 use crate::state::path::{self, SECRETS_DIR};
 use crate::state::{Change, ServiceSettings, StoreSurvey, View, refused};
@@ -436,28 +436,6 @@ pub(crate) fn homes_serving(
 
 fn opens(settings: &ServiceSettings, label: &str) -> bool {
     label == StoreSpec::DEFAULT || settings.options.stores.contains_key(label)
-}
-
-fn stack<'a>(service: &'a Service, settings: &'a ServiceSettings) -> Option<&'a str> {
-    // A service from before objects had owners has only the label.
-    let owner = Some(service.meta.stack.as_str()).filter(|stack| !stack.is_empty());
-    owner.or_else(|| stack_label(settings))
-}
-
-fn stack_label(settings: &ServiceSettings) -> Option<&str> {
-    Some(settings.stack.as_str()).filter(|stack| !stack.is_empty())
-}
-
-fn task_owner(view: &View, task: &Task) -> Option<String> {
-    let spec = view.spec_of(task)?;
-    let settings = view.task_settings(task)?;
-    Some(match view.service(task.service) {
-        Some(service) => owner(stack(service, &view.service_settings(service)), spec),
-        // Only the spec of a removed service is left. A stack-scoped credential cannot forge the
-        // label, but can leave it out of a service named `STACK_...`.
-        None if lone_name(spec).contains('_') => stack_label(settings)?.to_owned(),
-        None => owner(stack_label(settings), spec),
-    })
 }
 
 #[cfg(test)]

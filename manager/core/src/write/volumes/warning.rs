@@ -76,6 +76,7 @@ impl Location<'_> {
             return format!("{hostname}, which was removed from the swarm");
         };
         let state = match (node.status.state, node.spec.availability) {
+            (NodeState::Down, _) if node.has_earlier_protocol() => "is down, or needs an upgrade",
             (NodeState::Down, _) => "is down",
             _ if node.is_held() => "needs an upgrade",
             (_, Availability::Drain) => "is drained",
