@@ -2,9 +2,11 @@
 //! `skep-edge` beside it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::io::Write;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -24,20 +26,25 @@ const WRITE_EVERY: Duration = Duration::from_millis(200);
 #[test]
 #[ignore = "needs the released binary: cargo xtask soak upgrade"]
 fn a_released_swarm_is_upgraded_by_the_changelogs_steps_under_load() -> Result<()> {
-    let mut swarm = released_swarm()?;
+    let directory = tempfile::tempdir()?;
+    let installed = directory.path().join("skep");
+    symlink(old_binary()?, &installed)?;
+    let mut swarm = released_swarm(&installed)?;
+    fs::remove_file(&installed)?;
+    symlink(binary()?, &installed)?;
     let before = NODES.iter().chain(&["w1"]).map(|node| Ok((*node, task(&swarm, node)?)));
     let mut before = before.collect::<Result<BTreeMap<_, _>>>()?;
     skep(&swarm, "m1", "swarm update --volume-affinity required")?;
 
     let mut written = Vec::new();
     for node in NODES {
-        written.extend(under_load(&mut swarm, node, |swarm| restart_upgraded(swarm, node))?);
+        written.extend(under_load(&mut swarm, node, |swarm| reload(swarm, node))?);
         before.insert(node, task(&swarm, node)?);
         for (other, id) in &before {
             ensure!(task(&swarm, other)? == *id, "the upgrade of {node} stopped a task on {other}");
         }
         if node == "m1" {
-            wait_refusal(&swarm["m1"], &["service", "ls"], "upgrade and restart m")?;
+            wait_refusal(&swarm["m1"], &["service", "ls"], "upgrade and restart the managers at")?;
         }
     }
     let latest = u64::from(skep_api::membership::FEATURE_LEVEL);
@@ -49,7 +56,7 @@ fn a_released_swarm_is_upgraded_by_the_changelogs_steps_under_load() -> Result<(
     check_held_worker(&swarm)?;
     ensure!(task(&swarm, "w1")? == before["w1"], "the held worker's task has stopped");
 
-    written.extend(under_load(&mut swarm, "w1", |swarm| restart_upgraded(swarm, "w1"))?);
+    written.extend(under_load(&mut swarm, "w1", |swarm| reload(swarm, "w1"))?);
     upgrade_offline_device(&mut swarm)?;
     skep(&swarm, "m1", "service update --env-add=TASK=upgraded web")?;
     swarm.wait_tasks("m1", "web", NODES.len() + 2, |_| true)?;
@@ -62,11 +69,13 @@ fn a_released_swarm_is_upgraded_by_the_changelogs_steps_under_load() -> Result<(
 }
 
 /// Three managers, a worker, and a device that is offline. Each runs a task of `web`.
-fn released_swarm() -> Result<Swarm> {
+fn released_swarm(installed: &Path) -> Result<Swarm> {
     let old = old_binary()?;
     let setup = |binary| Setup { binary: Some(binary), ..Setup::default() };
     let init = ["--snapshot-interval=20"];
-    let mut swarm = Swarm::form_with(NODES.len(), 1, &setup(old.clone()), &init)?;
+    let mut swarm = Swarm::form_with(NODES.len(), 1, &setup(installed.to_owned()), &init)?;
+    // A node keeps its old client until its own upgrade.
+    swarm.names().iter().for_each(|name| swarm[name.as_str()].set_binary(old.clone()));
     swarm.add_with(DEVICE, setup(old.with_file_name("skep-edge")))?;
     swarm.join(DEVICE, "worker", "m1")?.ok()?;
     swarm.load("hello-http", "web:1")?;
@@ -76,6 +85,14 @@ fn released_swarm() -> Result<Swarm> {
     swarm.network().unplug(DEVICE)?;
     swarm.wait_seen("m1", DEVICE, "down", |seen| seen.state == "down")?;
     Ok(swarm)
+}
+
+/// The new client has the old daemon start the installed binary.
+fn reload(swarm: &mut Swarm, node: &str) -> Result<()> {
+    swarm[node].set_binary(binary()?);
+    let restarted = skep(swarm, node, "daemon restart")?;
+    ensure!(restarted.contains(env!("CARGO_PKG_VERSION")), "{restarted}");
+    Ok(())
 }
 
 /// Runs `step` while the other nodes get requests and the managers writes. Returns the writes that
@@ -240,13 +257,13 @@ fn a_moved_volume_and_the_volumes_of_a_held_and_an_offline_worker_keep_their_dat
     swarm.wait_seen("m1", "w2", "down", |seen| seen.state == "down")?;
 
     restart_upgraded(&mut swarm, "m1")?;
-    let expected = "moved@w1:old copy; the data is on m1";
-    wait_for("the old copy", || copies(&swarm), |it| it.contains(expected))?;
     assert_eq!([count(&swarm, 8080)?, count(&swarm, 8081)?], [2, 2]);
     run(&swarm, "node update --availability drain w1")?;
     assert_eq!(count(&swarm, 8081)?, 3);
 
     restart_upgraded(&mut swarm, "w1")?;
+    let expected = "moved@w1:old copy; the data is on m1";
+    wait_for("the old copy", || copies(&swarm), |it| it.contains(expected))?;
     swarm.wait_tasks("m1", "held", 1, |node| node == "m1")?;
     assert_eq!(count(&swarm, 8081)?, 4);
     swarm["w2"].set_binary(binary()?);
