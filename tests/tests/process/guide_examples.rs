@@ -22,7 +22,10 @@ fn example(guide: &str, fragment: &str, replacements: &[Replacement<'_>]) -> Res
         .find(|line| line.contains(fragment))
         .with_context(|| format!("{guide} has no command that contains `{fragment}`"))?;
     let command = line.split_once(" # ").map_or(line, |(command, _)| command).to_owned();
-    Ok(replacements.iter().fold(command, |command, (from, to)| command.replace(from, to)))
+    // Through markers, because a free port such as 28443 may contain a later pattern.
+    let marked = || replacements.iter().zip(('\u{e000}'..).map(String::from));
+    let command = marked().fold(command, |command, ((from, _), mark)| command.replace(from, &mark));
+    Ok(marked().fold(command, |command, ((_, to), mark)| command.replace(&mark, to)))
 }
 
 /// Runs examples in one shell, in the daemon's directory, and returns their output.
