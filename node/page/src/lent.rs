@@ -88,11 +88,11 @@ pub(crate) async fn list(
     Ok(Json(all.iter().map(shown).collect()))
 }
 
-/// Empty for a stack without a tenant.
+/// Empty for a stack without a tenant, and for a role that may not see them.
 pub(crate) async fn lent_to(api: &Api, stack: &str) -> Result<Vec<pb::UpstreamBalance>, Status> {
     match api.hosting().list_lent_upstreams(pb::ByName { name: stack.to_owned() }).await {
         Ok(listed) => Ok(listed.into_inner().upstreams),
-        Err(status) if status.code() == Code::NotFound => Ok(Vec::new()),
+        Err(status) if matches!(status.code(), Code::NotFound | Code::PermissionDenied) => Ok(Vec::new()),
         Err(status) => Err(status),
     }
 }

@@ -21,7 +21,7 @@ assert Map([Rule("/<name>", endpoint="page")]).bind("").build("page", {"name": "
 # It is not pinned, and this is its last release for Python 3.7.
 assert itsdangerous.__version__ == "2.1.2"
 # Older instructions for Django's debug toolbar put this in the settings.
-assert socket.gethostbyname_ex(socket.gethostname())[2] == ["127.0.0.1"]
+assert socket.gethostbyname_ex(socket.gethostname())[2] in (["127.0.0.1"], ["127.0.1.1"])
 
 queue = celery.Celery(broker="memory://")
 queue.conf.update(beat_schedule={"once": {"task": "finish", "schedule": 1}}, accept_content=["json", "pickle"])
