@@ -249,7 +249,6 @@ async fn open_images(config: &NodeConfig, data_dir: &DataDirectory) -> Result<Im
     Ok(store)
 }
 
-#[cfg_attr(not(feature = "compiler"), expect(unused_variables, reason = "managers compile"))]
 fn runtime(config: &NodeConfig, data_dir: &DataDirectory) -> Runtime {
     let guest_memory = config.guest_memory.unwrap_or_else(system::guest_memory);
     let runtime = Runtime::new(RuntimeConfig {
