@@ -92,7 +92,9 @@ pub(crate) async fn list(
 pub(crate) async fn lent_to(api: &Api, stack: &str) -> Result<Vec<pb::UpstreamBalance>, Status> {
     match api.hosting().list_lent_upstreams(pb::ByName { name: stack.to_owned() }).await {
         Ok(listed) => Ok(listed.into_inner().upstreams),
-        Err(status) if matches!(status.code(), Code::NotFound | Code::PermissionDenied) => Ok(Vec::new()),
+        Err(status) if matches!(status.code(), Code::NotFound | Code::PermissionDenied) => {
+            Ok(Vec::new())
+        }
         Err(status) => Err(status),
     }
 }
