@@ -144,14 +144,14 @@ fn check_refusals(swarm: &Swarm) -> Result<()> {
     Ok(())
 }
 
-/// The worker is listed, and gets no task of a new service.
+/// The worker is listed beside the device, and gets no task of a new service.
 fn check_held_worker(swarm: &Swarm) -> Result<()> {
-    let problems = || Ok(swarm["m1"].skep(&["problems"])?.stdout);
-    let names_only_it = |listed: &String| {
-        let held = Vec::from_iter(listed.lines().filter(|line| line.contains("upgrade")));
-        !held.is_empty() && held.iter().all(|line| line.contains("w1"))
+    let needs_upgrade = || {
+        let listed = swarm["m1"].skep(&["problems", "--format={{.Object}} {{.Cause}}"])?.stdout;
+        let lines = listed.lines().filter(|line| line.contains("needs an upgrade"));
+        Ok(BTreeSet::from_iter(lines.filter_map(|it| it.split(' ').next()).map(str::to_owned)))
     };
-    wait_for("the held worker", problems, names_only_it)?;
+    wait_for("the nodes to upgrade", needs_upgrade, |nodes| nodes.iter().eq([DEVICE, "w1"]))?;
     skep(swarm, "m1", "service create --name=later --replicas=4 web:1")?;
     swarm.wait_tasks("m1", "later", 4, |node| node != "w1").map(drop)
 }
