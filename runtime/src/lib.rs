@@ -98,6 +98,7 @@ pub use os::signal::{before_crash, ignore_hangup};
 pub use sandbox::app::AppPart;
 pub use sandbox::runtime::{Load, Runtime, RuntimeConfig};
 pub use sandbox::{AGAIN_OUTPUT_MAX, Sandbox, SandboxStats};
+pub use skep_executor::ConnectionThreads;
 pub use trigger::component::Component;
 pub use trigger::http::{
     Forwarded, REQUESTS_MAX, REQUESTS_QUEUED_MAX, ServeError, UploadWatch, Visit,

@@ -203,6 +203,7 @@ impl Worker {
         let streams = TaskStreams::new(engine.clone(), &present, &fabric, config.no_exec);
         let sources = Sources::new(&logs, &volumes, links.as_ref(), &history, &stores, streams);
         let publisher = Publisher::new(config.ingress_addr, fabric.clone(), tracer.clone())
+            .with_http_threads()
             .routing(config.route_ports, config.access_log)
             .serving_web_ui(config.web_ui);
         let (description, router) = (publisher.describe(config.description), publisher.router());

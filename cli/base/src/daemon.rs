@@ -197,7 +197,7 @@ fn run_node(
     restart: impl FnOnce() -> std::io::Error,
 ) -> CliResult<()> {
     reap_inherited_children();
-    // For the node's own work, and the connections of http tasks: guests have threads of their own.
+    // For the node's own work: guests and their HTTP connections have threads of their own.
     // Files are read and components are compiled on temporary threads.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()

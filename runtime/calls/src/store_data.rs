@@ -1,6 +1,7 @@
 //! The data of every store.
 
 use std::any::Any;
+use std::cell::Cell;
 
 use wasmtime::component::ResourceTable;
 use wasmtime_wasi::{WasiCtxView, WasiView};
@@ -14,49 +15,70 @@ pub trait HostState: WasiView + WasiHttpView + WasiTlsView + Any {
 }
 
 /// A [`HostState`] of a type that this crate does not know.
-pub struct StoreData(Box<dyn HostState>);
+pub struct StoreData {
+    state: Box<dyn HostState>,
+    was_used: Cell<bool>,
+}
 
 impl StoreData {
     /// Wraps the state of an instance.
     pub fn new(state: impl HostState) -> Self {
-        Self(Box::new(state))
+        Self { state: Box::new(state), was_used: Cell::new(false) }
     }
 
     /// The state, if it is of type `S`.
     #[inline]
     pub fn get<S: HostState>(&self) -> Option<&S> {
-        <dyn Any>::downcast_ref(&*self.0)
+        self.was_used.set(true);
+        <dyn Any>::downcast_ref(&*self.state)
     }
 
     /// The same for changing it.
     #[inline]
     pub fn get_mut<S: HostState>(&mut self) -> Option<&mut S> {
-        <dyn Any>::downcast_mut(&mut *self.0)
+        <dyn Any>::downcast_mut(self.used())
+    }
+
+    /// The same for the host's own bookkeeping, which does not count as [use](Self::was_used).
+    #[inline]
+    pub fn get_unnoticed<S: HostState>(&mut self) -> Option<&mut S> {
+        <dyn Any>::downcast_mut(&mut *self.state)
+    }
+
+    /// Whether anything, such as a call of the guest, has had access to the state.
+    pub fn was_used(&self) -> bool {
+        self.was_used.get()
     }
 
     /// The resources that the guest holds.
     #[inline]
     pub fn table(&mut self) -> &mut ResourceTable {
-        self.0.resources()
+        self.used().resources()
+    }
+
+    #[inline]
+    fn used(&mut self) -> &mut dyn HostState {
+        self.was_used.set(true);
+        &mut *self.state
     }
 }
 
 impl WasiView for StoreData {
     #[inline]
     fn ctx(&mut self) -> WasiCtxView<'_> {
-        self.0.ctx()
+        self.used().ctx()
     }
 }
 
 impl WasiHttpView for StoreData {
     #[inline]
     fn http(&mut self) -> WasiHttpCtxView<'_> {
-        self.0.http()
+        self.used().http()
     }
 }
 
 impl WasiTlsView for StoreData {
     fn tls(&mut self) -> WasiTlsCtxView<'_> {
-        self.0.tls()
+        self.used().tls()
     }
 }

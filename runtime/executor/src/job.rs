@@ -77,7 +77,7 @@ pub struct OwnedJob<T>(JobHandle<T>);
 
 /// Aborts a job.
 #[derive(Clone)]
-pub struct Abort(Arc<Job>);
+pub struct Abort(pub(crate) Arc<Job>);
 
 impl Abort {
     /// Drops the job's future as soon as it is not being polled. A running guest is interrupted,
@@ -130,22 +130,25 @@ where
 {
     let (sender, result) = oneshot::channel();
     let work = Delivery { future: Some(Box::pin(future)), sender: Some(sender) };
-    JobHandle { job: start(pool, account, Box::pin(work)).0, result }
+    let job = unqueued(pool, account, Box::pin(work));
+    job.pool.push(job.clone());
+    JobHandle { job, result }
 }
 
-/// The same for a future without a result.
-pub(crate) fn start(pool: Arc<Pool>, account: Arc<Account>, work: BoxFuture<'static, ()>) -> Abort {
-    let job = Job {
+/// Creates a job that the caller must queue or run.
+pub(crate) fn unqueued(
+    pool: Arc<Pool>,
+    account: Arc<Account>,
+    work: BoxFuture<'static, ()>,
+) -> Arc<Job> {
+    Arc::new(Job {
         account,
         pool,
         state: AtomicU8::new(QUEUED),
         is_aborted: AtomicBool::new(false),
         cpu: AtomicU64::new(0),
         work: Mutex::new(Some(work)),
-    };
-    let job = Arc::new(job);
-    job.pool.push(job.clone());
-    Abort(job)
+    })
 }
 
 impl Job {

@@ -10,7 +10,8 @@
 //! files or busy connections do not delay the node's work either.
 //!
 //! A guest never runs on the node's own threads, not even briefly: one `memory.fill` cannot be
-//! interrupted, and could outlast an election timeout.
+//! interrupted, and could outlast an election timeout. HTTP connections have [threads of their
+//! own](ConnectionThreads), on which a short job may begin.
 //!
 //! The crate is internal: only `skep-runtime` uses it.
 //!
@@ -19,6 +20,7 @@
 mod deferred;
 mod job;
 mod kernel_usage;
+mod lending;
 mod load;
 mod panic;
 mod pool;
@@ -28,6 +30,7 @@ mod ticker;
 
 pub use deferred::{defer, defer_wake};
 pub use job::{Abort, JobHandle, OwnedJob};
+pub use lending::ConnectionThreads;
 pub use panic::{PANICKED, contain_async};
 pub use pool::{Account, Executor};
 pub use share::Share;

@@ -6,14 +6,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::{Handle, Runtime};
+use tokio::task::coop::unconstrained;
 
 use crate::deferred::Batch;
 use crate::job::{self, Abort, Job, JobHandle, Polled};
 use crate::kernel_usage::{Counters, KernelUsage};
+use crate::lending::{Lender, pause_after};
 use crate::load::Load;
 use crate::share::{GroupId, Nanos, Pick, Share, Shares, Urgency};
 use crate::sleepers::Sleepers;
@@ -48,6 +51,8 @@ pub struct Account {
     cpu: AtomicU64,
     load: Mutex<Load>,
     kernel: OnceLock<Mutex<KernelUsage>>,
+    /// Until when its jobs get no lent thread.
+    slow_until: AtomicU64,
 }
 
 /// The state that the threads share.
@@ -57,6 +62,9 @@ pub(crate) struct Pool {
     state: Mutex<State>,
     /// Signals to each thread that there is work.
     work: Vec<Condvar>,
+    io: Handle,
+    /// The runtime whose threads are lent.
+    connections: OnceLock<Handle>,
 }
 
 #[derive(Default)]
@@ -66,6 +74,8 @@ struct State {
     dropping: Vec<Arc<Job>>,
     /// The number of idle threads, including those that were notified and have not woken yet.
     idle: usize,
+    /// The number of lent threads.
+    lent: usize,
     sleepers: Sleepers,
     /// When a waking job last preempted the running ones.
     preempted: Nanos,
@@ -94,6 +104,8 @@ impl Executor {
             ticker,
             state: Mutex::default(),
             work: (0..threads.max(1)).map(|_| Condvar::new()).collect(),
+            io: io.handle().clone(),
+            connections: OnceLock::new(),
         });
         // Created before its threads, so that a failed spawn stops those that have started.
         let executor = Self { pool: pool.clone(), io: Some(io), threads: threads.max(1) };
@@ -105,7 +117,7 @@ impl Executor {
                 pool.work(number);
             })?;
         }
-        pool.ticker.start()?;
+        pool.ticker.clone().start(move || pool.relieve_lenders())?;
         Ok(executor)
     }
 
@@ -118,8 +130,8 @@ impl Executor {
     pub fn account(&self, share: Share) -> Arc<Account> {
         let group = self.pool.state.lock().shares.add(share);
         let (is_killed, cpu) = (AtomicBool::new(false), AtomicU64::new(0));
-        let (load, kernel) = Default::default();
-        Arc::new(Account { group, pool: self.pool.clone(), is_killed, cpu, load, kernel })
+        let (pool, (load, kernel, slow_until)) = (self.pool.clone(), Default::default());
+        Arc::new(Account { group, pool, is_killed, cpu, load, kernel, slow_until })
     }
 
     /// Runs a future on the guests' threads, accounted to a task.
@@ -131,15 +143,19 @@ impl Executor {
         job::new(self.pool.clone(), account.clone(), future)
     }
 
-    /// The same for a future whose end nothing awaits.
+    /// The same for a future whose end nothing awaits. On a [connection's thread](crate::ConnectionThreads),
+    /// its first poll may happen during this call.
     pub fn start(&self, account: &Arc<Account>, future: BoxFuture<'static, ()>) -> Abort {
-        job::start(self.pool.clone(), account.clone(), future)
+        let job = job::unqueued(self.pool.clone(), account.clone(), future);
+        if Lender::with(|lender| self.pool.run_lent(&job, lender)) != Some(Polled::Idle) {
+            self.pool.push(job.clone());
+        }
+        Abort(job)
     }
 
     /// The tokio runtime behind the guests' threads.
     pub fn io(&self) -> Handle {
-        let Some(io) = &self.io else { unreachable!("it is there until the executor is dropped") };
-        io.handle().clone()
+        self.pool.io.clone()
     }
 }
 
@@ -196,6 +212,15 @@ impl Account {
         state.dropping.extend(waiting);
         self.pool.notify(state);
         self.pool.interrupt();
+    }
+
+    /// Counts a poll that has ended at `now`, and has kept a lent thread for `lent_for`.
+    fn charge(&self, cpu: Nanos, lent_for: Nanos, now: Nanos) {
+        self.cpu.fetch_add(cpu, Ordering::Relaxed);
+        self.load.lock().charge(cpu, now);
+        if let Some(pause) = pause_after(cpu, lent_for) {
+            self.slow_until.fetch_max(now.saturating_add(pause), Ordering::Relaxed);
+        }
     }
 
     pub(crate) fn is_killed(&self) -> bool {
@@ -305,8 +330,7 @@ impl Pool {
         let begin = std::mem::replace(clock, thread_cpu_time());
         let used = clock.saturating_sub(begin);
         let total = job.cpu.fetch_add(used, Ordering::Relaxed) + used;
-        account.cpu.fetch_add(used, Ordering::Relaxed);
-        account.load.lock().charge(used, self.now());
+        account.charge(used, 0, self.now());
         let mut state = self.state.lock();
         state.shares.charge(account.group, used, polled);
         // This thread looks for work next, so it wakes no other, which would take the job away.
@@ -316,6 +340,51 @@ impl Pool {
             Polled::Again if job.is_aborted() => state.dropping.push(job),
             // The group exists while `account` does.
             Polled::Again => drop(state.shares.push(account.group, job, total)),
+        }
+    }
+
+    /// Polls a new job on a connection's thread, if the rules of [lending](crate::lending) allow that.
+    fn run_lent(&self, job: &Arc<Job>, lender: &mut Lender) -> Option<Polled> {
+        let (account, began) = (&job.account, Instant::now());
+        let now = self.time_of(began);
+        // The kernel's counters would take two more system calls.
+        if now < account.slow_until.load(Ordering::Relaxed) || account.kernel.get().is_some() {
+            return None;
+        }
+        let mut state = self.state.lock();
+        let is_allowed = !state.has_ended && state.lent < lender.threads_max;
+        let has_idle_thread = state.idle > state.lent;
+        if !is_allowed || !state.shares.skip_queue(account.group, now, has_idle_thread) {
+            return None;
+        }
+        state.lent += 1;
+        drop(state);
+        self.connections.get_or_init(Handle::current);
+        job.cpu.store(1, Ordering::Relaxed);
+        let (polled, usage) = lender.measure(began, |clock| {
+            POLL_BEGAN.set(Some(clock));
+            // As on its own threads, a guest uses the executor's runtime, and has no budget of operations.
+            let _entered = self.io.enter();
+            self.ticker.begin();
+            let polled = unconstrained(async { job.run() }).now_or_never();
+            self.ticker.end();
+            POLL_BEGAN.set(None);
+            polled.unwrap_or(Polled::Again)
+        });
+        job.cpu.fetch_add(usage.cpu, Ordering::Relaxed);
+        account.charge(usage.cpu, usage.elapsed, self.time_of(usage.ended));
+        let mut state = self.state.lock();
+        state.lent -= 1;
+        state.shares.charge(account.group, usage.cpu, polled);
+        Some(polled)
+    }
+
+    /// While a thread is lent, the other threads of its runtime may all sleep. One that wakes takes over
+    /// its connections, and waits for new requests.
+    fn relieve_lenders(&self) {
+        let is_lent = self.state.lock().lent > 0;
+        if let Some(connections) = self.connections.get().filter(|_| is_lent) {
+            connections.spawn(async {});
         }
     }
 
@@ -372,12 +441,16 @@ impl Pool {
     }
 
     fn now(&self) -> Nanos {
-        u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX)
+        self.time_of(Instant::now())
+    }
+
+    fn time_of(&self, moment: Instant) -> Nanos {
+        u64::try_from(moment.duration_since(self.began).as_nanos()).unwrap_or(u64::MAX)
     }
 }
 
 /// The CPU time that this thread has used.
-fn thread_cpu_time() -> Nanos {
+pub(crate) fn thread_cpu_time() -> Nanos {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     let (seconds, nanos) = (time.tv_sec.unsigned_abs(), time.tv_nsec.unsigned_abs());
     seconds.saturating_mul(1_000_000_000).saturating_add(nanos)

@@ -116,6 +116,8 @@ pub(crate) struct Shares<J> {
     parked: BTreeSet<(Nanos, GroupId)>,
     /// The highest virtual time of a group that was picked. It only rises.
     floor: u64,
+    /// The running jobs of all groups.
+    running: usize,
     added: u64,
 }
 
@@ -152,6 +154,7 @@ impl<J> Default for Shares<J> {
             ready: BTreeSet::new(),
             parked: BTreeSet::new(),
             floor: 0,
+            running: 0,
             added: 0,
         }
     }
@@ -211,14 +214,33 @@ impl<J> Shares<J> {
             group.jobs.push_back(job);
         }
         if group.place == QueueState::Unqueued {
-            if group.running == 0 {
-                let credit = group.share.virtual_time(CREDIT);
-                let earliest = self.floor.saturating_sub(credit);
-                group.virtual_time = group.virtual_time.max(earliest);
-            }
+            group.limit_credit(self.floor);
             self.place(id, QueueState::Ready);
         }
         Ok(self.urgency(id))
+    }
+
+    /// Counts a new job as running without queueing it, if it would take no other group's turn. It must then
+    /// be [charged](Self::charge).
+    pub(crate) fn skip_queue(&mut self, id: GroupId, now: Nanos, has_idle_thread: bool) -> bool {
+        let Some(group) = self.groups.get_mut(&id) else { return false };
+        let others_wait = self.ready.len() > usize::from(group.place == QueueState::Ready);
+        let others_run = self.running > group.running;
+        let is_parked = matches!(group.place, QueueState::Parked(_));
+        if others_wait
+            || (others_run && !has_idle_thread)
+            || is_parked
+            || group.out_of_quota(now).is_some()
+        {
+            return false;
+        }
+        if group.place == QueueState::Unqueued {
+            group.limit_credit(self.floor);
+        }
+        group.running += 1;
+        self.running += 1;
+        self.floor = self.floor.max(group.virtual_time);
+        true
     }
 
     /// The job to run now.
@@ -241,6 +263,7 @@ impl<J> Shares<J> {
             };
             group.resumed = group.resumed.saturating_sub(1);
             group.running += 1;
+            self.running += 1;
             let is_last = group.jobs.is_empty();
             self.floor = self.floor.max(virtual_time);
             if is_last {
@@ -268,6 +291,7 @@ impl<J> Shares<J> {
 
     /// Charges a picked job's CPU time. The job is now idle, or is pushed again.
     pub(crate) fn charge(&mut self, id: GroupId, cpu: Nanos, polled: Polled) {
+        self.running = self.running.saturating_sub(1);
         let Some(group) = self.groups.get_mut(&id) else { return };
         let place = group.place;
         if place == QueueState::Ready {
@@ -321,6 +345,14 @@ impl<J> Shares<J> {
 }
 
 impl<J> Group<J> {
+    /// Takes away what a group that slept has gained beyond [`CREDIT`]. It must not be queued.
+    fn limit_credit(&mut self, floor: u64) {
+        if self.running == 0 {
+            let earliest = floor.saturating_sub(self.share.virtual_time(CREDIT));
+            self.virtual_time = self.virtual_time.max(earliest);
+        }
+    }
+
     /// When it may run again, if it has used up its quota.
     fn out_of_quota(&mut self, now: Nanos) -> Option<Nanos> {
         let allowance = self.share.allowance()?;

@@ -47,11 +47,11 @@ impl Ticker {
         self.0.engines.lock().push(engine.clone());
     }
 
-    /// Starts the thread.
-    pub fn start(&self) -> std::io::Result<()> {
+    /// Starts the thread, which calls `on_tick` after each tick.
+    pub fn start(&self, on_tick: impl Fn() + Send + 'static) -> std::io::Result<()> {
         let ticker = self.clone();
         let thread = std::thread::Builder::new().name("skep-epoch".into());
-        thread.spawn(move || ticker.run())?;
+        thread.spawn(move || ticker.run(&on_tick))?;
         Ok(())
     }
 
@@ -92,12 +92,13 @@ impl Ticker {
         self.0.wanted.notify_one();
     }
 
-    fn run(&self) {
+    fn run(&self, on_tick: &dyn Fn()) {
         let mut idle_ticks = 0;
         while !self.0.has_ended.load(Ordering::SeqCst) {
             std::thread::sleep(TICK);
             self.0.periods.fetch_add(1, Ordering::SeqCst);
             self.tick();
+            on_tick();
             let is_idle = self.0.running.load(Ordering::SeqCst) == 0;
             idle_ticks = if is_idle { idle_ticks + 1 } else { 0 };
             if idle_ticks > IDLE_TICKS_MAX {

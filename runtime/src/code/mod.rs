@@ -20,3 +20,10 @@ pub const PREVIEW1: &str = "wasi_snapshot_preview1";
 pub(crate) const PREVIEW1_EXTENSION: &str = "skep:preview1@0.1.0";
 /// The function that such a module exports if it is a command.
 pub(crate) const START: &str = "_start";
+/// The start of the names of the functions that the compiler adds to a component that can be rewound.
+pub(crate) const REWIND_EXPORT: &str = "skep-rewind";
+
+/// The name of that function for one of its memories.
+pub(crate) fn rewind_export(memory: u32) -> String {
+    format!("{REWIND_EXPORT}{memory}")
+}

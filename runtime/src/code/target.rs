@@ -25,7 +25,7 @@ use crate::code::cpu::{self, CpuLevel};
 use crate::limits::process::has_address_limit;
 
 /// The version of the settings in [`super::settings`], and of what is compiled for a module. Raise it
-/// when a change affects compiled code.
+/// when earlier code must no longer run. An offline worker without a compiler then has none.
 const GENERATION: u8 = 3;
 
 /// The address space of a compact memory. It moves when it outgrows this, and reserves as much again.

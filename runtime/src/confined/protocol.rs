@@ -233,7 +233,7 @@ pub(super) enum Event {
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Status {
-    counters: [u64; 10],
+    counters: [u64; 11],
     outcomes: skep_api::RequestOutcomes,
     latest_requests: skep_api::LatestRequests,
     unanswered: u64,
@@ -271,6 +271,7 @@ impl Status {
             requests.served,
             requests.failed,
             requests.refused,
+            requests.rewound,
             requests.waiting,
             micros(requests.took.sum),
             stats.events,
@@ -292,8 +293,19 @@ impl Status {
     }
 
     pub(super) fn stats(&self) -> SandboxStats {
-        let [cpu, throttled, memory, limit, served, failed, refused, waiting, took, events] =
-            self.counters.map(|counter| counter.min(COUNTER_MAX));
+        let [
+            cpu,
+            throttled,
+            memory,
+            limit,
+            served,
+            failed,
+            refused,
+            rewound,
+            waiting,
+            took,
+            events,
+        ] = self.counters.map(|counter| counter.min(COUNTER_MAX));
         let count = |bucket| self.latencies.get(bucket).map_or(0, |n: &u64| COUNTER_MAX.min(*n));
         let (counts, sum) = (std::array::from_fn(count), Duration::from_micros(took));
         let took = skep_api::DurationCounts { counts, sum };
@@ -302,7 +314,7 @@ impl Status {
             throttled: Duration::from_micros(throttled),
             memory: Bytes(memory),
             memory_limit: Bytes(limit),
-            requests: crate::RequestCounts { served, failed, refused, waiting, took },
+            requests: crate::RequestCounts { served, failed, refused, rewound, waiting, took },
             waits_to_write: self.waits_to_write,
             has_written_layer: self.has_written_layer,
             events,

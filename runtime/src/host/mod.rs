@@ -43,6 +43,7 @@ pub(crate) mod process;
 pub(crate) mod profile;
 mod program;
 pub(crate) mod redis;
+pub(crate) mod rewind;
 pub(crate) mod scope;
 pub(crate) mod snapshot;
 pub(crate) mod sockets;

@@ -52,7 +52,7 @@ pub(crate) struct SavedMemory {
 }
 
 /// Any `list<u8>`, lifted as the whole memory that contains it. Wasmtime has no other handle for that.
-struct Memory(WasmList<u8>);
+pub(super) struct Memory(WasmList<u8>);
 
 struct StoppedClock;
 
@@ -135,13 +135,21 @@ fn export(store: &mut Store<StoreData>, instance: Instance, name: &str) -> Optio
 }
 
 impl Memory {
+    #[expect(unsafe_code, reason = "wasmtime lends a lifted list only for reading")]
+    pub(super) fn bytes<'a, T: 'static>(&self, store: &'a mut Store<T>) -> &'a mut [u8] {
+        let memory = self.0.as_le_slice(&mut *store);
+        // SAFETY: the pointer is that of a writable memory, which may have any content, and which
+        // nothing else uses while the store is borrowed.
+        unsafe { std::slice::from_raw_parts_mut(memory.as_ptr().cast_mut(), memory.len()) }
+    }
+
     /// Maps the file over it, or leaves it unchanged. After an error, the instance must not run.
     #[expect(unsafe_code, reason = "wasmtime cannot map a file into a memory")]
     fn replace<T: 'static>(&self, store: &mut Store<T>, saved: &SavedMemory) -> Result<()> {
         // A pool resets a slot by discarding its written pages, so the next guest would get the file.
         let is_pooled = store.engine().get_pooling_config().is_some();
-        let (memory, len) = (self.0.as_le_slice(&mut *store), saved.len as usize);
-        let (start, page) = (memory.as_ptr().cast_mut(), rustix::param::page_size());
+        let (memory, len) = (self.bytes(store), saved.len as usize);
+        let (start, page) = (memory.as_mut_ptr(), rustix::param::page_size());
         let fits = len <= memory.len() && (start.addr() | len).is_multiple_of(page);
         let is_complete = saved.file.metadata().is_ok_and(|it| it.len() >= saved.len.into());
         if is_pooled || !fits || !is_complete {

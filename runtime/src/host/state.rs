@@ -14,10 +14,11 @@ use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 use wasmtime_wasi_tls::{WasiTlsCtx, WasiTlsCtxView, WasiTlsView};
 
 use crate::host::files::{Files, FilesView};
-use crate::host::http::{Client, response};
+use crate::host::http::{Client, Trace, response};
 use crate::host::lifecycle::{self, OpenStdin, StopSignals};
 use crate::host::preview1::Descriptors;
 use crate::host::profile::{self, Interpreter};
+use crate::host::rewind::handles::close_all;
 use crate::host::sockets::{SocketsView, UpstreamWaits};
 use crate::host::task::Task;
 use crate::limits::memory::{MemoryMeter, handle_bytes};
@@ -28,7 +29,8 @@ const RANDOM_MAX: u64 = 1 << 20;
 
 /// The state that one instance's imports use.
 pub(crate) struct State {
-    wasi: WasiCtx,
+    /// Created on first use after [`Self::renew`].
+    wasi: Option<WasiCtx>,
     http: WasiHttpCtx,
     /// Created on first use.
     tls: Option<WasiTlsCtx>,
@@ -36,6 +38,8 @@ pub(crate) struct State {
     pub(crate) response: response::Progress,
     pub(crate) upstream_waits: UpstreamWaits,
     table: ResourceTable,
+    /// How many entries of the table stand for handles of earlier requests.
+    closed_handles: usize,
     task: Arc<Task>,
     /// The signals that its sockets follow. Created with the first one.
     socket_owner: OnceLock<StopSignals>,
@@ -52,28 +56,20 @@ pub(crate) struct State {
 
 impl State {
     fn new(task: &Arc<Task>) -> Self {
-        let mut wasi = wasi_builder(task);
-        if task.open_stdin {
-            wasi.stdin(OpenStdin(task.stops.requested.clone()));
-        } else if let Some(stdin) = &task.streams.stdin {
-            stdin.read_ahead();
-            wasi.stdin(stdin.clone());
-        }
-        let (args, env, _) = task.command();
-        wasi.args(args).envs(env).stdout(task.streams.output(task, OutputStream::Stdout));
         if task.interpreter.is_some() {
             task.account.count_kernel_usage();
         }
         let mut table = ResourceTable::new();
         table.set_max_capacity(task.limits.handles as usize);
         Self {
-            wasi: wasi.build(),
+            wasi: Some(wasi_context(task)),
             http: WasiHttpCtx::new(),
             tls: None,
             client: Client::new(task.clone()),
             response: response::Progress::default(),
             upstream_waits: UpstreamWaits::default(),
             table,
+            closed_handles: 0,
             task: task.clone(),
             socket_owner: OnceLock::new(),
             is_in_call: false,
@@ -86,6 +82,39 @@ impl State {
         }
     }
 
+    /// Ends all that a request has left, as dropping the state would. After an error, it must be dropped.
+    pub(crate) fn renew(&mut self) -> wasmtime::Result<()> {
+        // Names every field, so that a new one cannot be forgotten.
+        let Self {
+            wasi,
+            http: _,
+            tls,
+            client,
+            response: _,
+            upstream_waits: _,
+            table,
+            closed_handles,
+            task,
+            socket_owner,
+            is_in_call: _,
+            files,
+            descriptors,
+            memory: _,
+            interpreter,
+            #[cfg(feature = "wasi-0-3")]
+            process,
+        } = self;
+        drop(client.bodies.settle_on_drop());
+        client.trace = Trace::default();
+        *closed_handles = close_all(table, *closed_handles)?;
+        (*wasi, *tls, *interpreter) = (None, None, None);
+        socket_owner.take();
+        (*files, *descriptors) = (Files::of_task(task), Descriptors::default());
+        #[cfg(feature = "wasi-0-3")]
+        process.take();
+        Ok(())
+    }
+
     /// Gives a guest that has not run yet other arguments, environment, standard input and output.
     pub(crate) fn redirect(
         &mut self,
@@ -95,15 +124,15 @@ impl State {
         stdout: impl StdoutStream + 'static,
     ) {
         let mut wasi = wasi_builder(&self.task);
-        self.wasi =
-            wasi.args(args).envs(env).stdin(MemoryInputPipe::new(stdin)).stdout(stdout).build();
+        wasi.args(args).envs(env).stdin(MemoryInputPipe::new(stdin)).stdout(stdout);
+        self.wasi = Some(wasi.build());
     }
 
     /// Leaves a guest that has not run yet only its log, and what `configure` adds.
     pub(super) fn replace_wasi(&mut self, configure: fn(&mut WasiCtxBuilder)) {
         let mut wasi = wasi_builder(&self.task);
         configure(&mut wasi);
-        self.wasi = wasi.build();
+        self.wasi = Some(wasi.build());
     }
 
     pub(crate) fn task(&self) -> &Arc<Task> {
@@ -135,7 +164,8 @@ impl State {
     }
 
     pub(crate) fn files(&mut self) -> FilesView<'_> {
-        let wasi = WasiFilesystemCtxView { ctx: self.wasi.filesystem(), table: &mut self.table };
+        let ctx = self.wasi.get_or_insert_with(|| wasi_context(&self.task)).filesystem();
+        let wasi = WasiFilesystemCtxView { ctx, table: &mut self.table };
         FilesView { wasi, files: &mut self.files }
     }
 }
@@ -204,6 +234,18 @@ pub(crate) fn sockets(data: &mut StoreData) -> SocketsView<'_> {
     data.state_mut().sockets()
 }
 
+fn wasi_context(task: &Task) -> WasiCtx {
+    let mut wasi = wasi_builder(task);
+    if task.open_stdin {
+        wasi.stdin(OpenStdin(task.stops.requested.clone()));
+    } else if let Some(stdin) = &task.streams.stdin {
+        stdin.read_ahead();
+        wasi.stdin(stdin.clone());
+    }
+    let (args, env, _) = task.command();
+    wasi.args(args).envs(env).stdout(task.streams.output(task, OutputStream::Stdout)).build()
+}
+
 /// The settings of WASI that all instances of a task have.
 fn wasi_builder(task: &Task) -> WasiCtxBuilder {
     let mut wasi = WasiCtx::builder();
@@ -216,10 +258,15 @@ fn wasi_builder(task: &Task) -> WasiCtxBuilder {
     wasi
 }
 
+/// The state, for access that must not look like a call of the guest.
+pub(crate) fn unnoticed(data: &mut StoreData) -> &mut State {
+    data.get_unnoticed().expect("`store` creates every store")
+}
+
 /// A store for one instance of a task.
 pub(crate) fn store(engine: &Engine, task: &Arc<Task>) -> Store<StoreData> {
     let mut store = Store::new(engine, StoreData::new(State::new(task)));
-    store.limiter(|data| &mut data.state_mut().memory);
+    store.limiter(|data| &mut unnoticed(data).memory);
     store.set_epoch_deadline(1);
     // Lists can overlap in the guest's memory, so their copies can be far larger than it.
     let limit = usize::try_from(task.memory.limit().0).unwrap_or(usize::MAX);
@@ -266,7 +313,8 @@ impl HostState for State {
 
 impl WasiView for State {
     fn ctx(&mut self) -> WasiCtxView<'_> {
-        WasiCtxView { ctx: &mut self.wasi, table: &mut self.table }
+        let ctx = self.wasi.get_or_insert_with(|| wasi_context(&self.task));
+        WasiCtxView { ctx, table: &mut self.table }
     }
 }
 

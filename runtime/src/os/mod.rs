@@ -5,6 +5,7 @@ pub(crate) mod channel;
 pub(crate) mod heap;
 pub(crate) mod i2c;
 pub(crate) mod kernel;
+pub(crate) mod pagemap;
 pub(crate) mod resolver;
 pub(crate) mod secret;
 pub(crate) mod signal;

@@ -12,7 +12,7 @@ use crate::code::cache::{CodeCache, Entry};
 use crate::code::compiler::{CompileElsewhere, Compiled};
 use crate::code::error::PrepareError;
 use crate::code::target::{Target, Tier};
-use crate::code::{PREVIEW1, PREVIEW1_EXTENSION, START};
+use crate::code::{PREVIEW1, PREVIEW1_EXTENSION, REWIND_EXPORT, START};
 use crate::host::engine::{Engines, Host};
 use crate::host::interfaces::is_wasi_0_3;
 use crate::host::link_with_traps;
@@ -256,6 +256,7 @@ fn link(
     let ty = code.component_type();
     let mut imports: Vec<_> = ty.imports(&host.engine).map(|(name, _)| name.to_owned()).collect();
     let mut exports: Vec<_> = ty.exports(&host.engine).map(|(name, _)| name.to_owned()).collect();
+    exports.retain(|name| !name.starts_with(REWIND_EXPORT));
     imports.sort();
     exports.sort();
     let commands: Vec<_> =

@@ -3,7 +3,7 @@
 //! Those look up the names of WASI's releases only, so they miss the release candidates.
 
 use wasmtime::component::{
-    ComponentExportIndex, ComponentNamedList, InstancePre, Lift, Lower, TypedFunc,
+    ComponentExportIndex, ComponentNamedList, Instance, InstancePre, Lift, Lower, TypedFunc,
 };
 use wasmtime::{Engine, Result, Store, format_err};
 
@@ -38,7 +38,6 @@ impl EntryPoint {
         Ok(Self { linked, function })
     }
 
-    #[cfg(feature = "wasi-0-3")]
     pub(crate) fn instance_pre(&self) -> &InstancePre<StoreData> {
         &self.linked
     }
@@ -61,6 +60,18 @@ impl EntryPoint {
                 Box::pin(crate::host::snapshot::restore(store, instance));
             restore.await?;
         }
+        self.function_of(store, instance)
+    }
+
+    pub(crate) fn function_of<P, R>(
+        &self,
+        store: &mut Store<StoreData>,
+        instance: Instance,
+    ) -> Result<TypedFunc<P, R>>
+    where
+        P: ComponentNamedList + Lower,
+        R: ComponentNamedList + Lift,
+    {
         instance.get_typed_func(store, self.function)
     }
 }

@@ -13,6 +13,8 @@ pub struct RequestCounts {
     pub failed: u64,
     /// Those that were refused because the queue was full or the task was stopping.
     pub refused: u64,
+    /// The served ones that got a rewound instance.
+    pub rewound: u64,
     /// Those that are queued now.
     pub waiting: u64,
     /// The time until the response began, for those that were served.
@@ -24,6 +26,7 @@ impl AddAssign for RequestCounts {
         self.served += other.served;
         self.failed += other.failed;
         self.refused += other.refused;
+        self.rewound += other.rewound;
         self.waiting += other.waiting;
         self.took += other.took;
     }

@@ -9,6 +9,7 @@ use wasmtime::component::InstancePre;
 
 use super::component::Loaded;
 use crate::PrepareError;
+use crate::code::rewind_export;
 use crate::code::target::OWN;
 use crate::host::engine::{POOL_METADATA_MAX, SCANNED_INSTANCE_MAX};
 use crate::host::state::StoreData;
@@ -21,10 +22,11 @@ const PAGE_BYTES: usize = 64 << 10;
 pub(super) struct Pooled<E> {
     /// In the pool, unless the node has none or the component does not fit.
     export: E,
-    /// The same outside the pool, where a pooled memory can be smaller than a task's limit.
+    /// The same outside the pool: for rewinding, or where a pooled memory can be smaller than a task's limit.
     unpooled: Option<E>,
     resident: Option<Resident<E>>,
     is_pooled: bool,
+    can_rewind: bool,
     /// The most that the stack and metadata of one instance can take.
     pub(super) instance_overhead: u64,
 }
@@ -64,7 +66,10 @@ impl<E: Clone> Pooled<E> {
         let pooled = pooled.filter(|_| !loaded.has_deep_stack);
         let is_pooled = pooled.is_some();
         let metadata = if is_oversized { INSTANCE_METADATA_MAX } else { POOL_METADATA_MAX };
-        let needs_both = is_pooled && OWN.memories_can_move();
+        // A process without room for a pool has none for idle instances either.
+        let can_rewind =
+            pool.is_some() && loaded.code.get_export_index(None, rewind_export(0)).is_some();
+        let needs_both = is_pooled && (can_rewind || OWN.memories_can_move());
         let unpooled = needs_both.then(|| loaded.link(&bind)).transpose()?;
         let export = match pooled {
             Some((pool, code)) => loaded.link_in(pool, &code, &bind)?,
@@ -78,7 +83,7 @@ impl<E: Clone> Pooled<E> {
             GUEST_STACK_MAX
         };
         let instance_overhead = stack + metadata;
-        Ok(Self { export, unpooled, resident: None, is_pooled, instance_overhead })
+        Ok(Self { export, unpooled, resident: None, is_pooled, can_rewind, instance_overhead })
     }
 
     /// Also links it in the resident pool, if that is faster for a new instance of it.
@@ -96,6 +101,11 @@ impl<E: Clone> Pooled<E> {
     /// The export in the engine that suits a task with this memory limit.
     pub(super) fn for_limit(&self, memory_limit: Bytes) -> &E {
         self.unpooled.as_ref().filter(|_| !OWN.fits_pool(memory_limit.0)).unwrap_or(&self.export)
+    }
+
+    /// The export for instances that are rewound, if the compiler has prepared it for that.
+    pub(super) fn for_rewinding(&self) -> Option<&E> {
+        self.can_rewind.then(|| self.unpooled.as_ref().unwrap_or(&self.export))
     }
 
     /// The export in the resident pool, if that suits it and a task with this memory limit.

@@ -21,6 +21,7 @@ use tokio::time::timeout;
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
 use tokio_util::sync::CancellationToken;
 
+use super::balance::Locality;
 use super::clients::{Client, Clients};
 use super::forwarded::Source;
 use super::head::{self, HEAD_BYTES_MAX, Rejection};
@@ -68,6 +69,15 @@ struct Accepted {
     request: Box<Request<HttpBody>>,
     source: Source,
     upgrade: Option<OnUpgrade>,
+}
+
+impl Destination {
+    /// Whether a task on this node may get its requests.
+    pub(super) fn may_be_local(&self) -> bool {
+        let Self::Service(requests) = self else { return true };
+        let tasks = &requests.route().targets.all;
+        tasks.is_empty() || tasks.iter().any(|task| task.place == Locality::Here)
+    }
 }
 
 impl Server {

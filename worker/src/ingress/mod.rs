@@ -32,6 +32,7 @@ pub(crate) mod routes;
 pub(crate) mod scale_to_zero;
 mod socket;
 mod stream;
+mod threads;
 mod udp;
 mod websocket;
 
@@ -58,6 +59,7 @@ use self::connection::{Destination, Server};
 use self::http::Requests;
 use self::route::Route;
 use self::routes::{AccessLog, Router, Routes};
+use self::threads::HttpThreads;
 use crate::fabric::Fabric;
 use crate::sockets::Listener;
 use crate::telemetry::otlp::Tracer;
@@ -117,6 +119,8 @@ struct Entrance {
     /// Connections balanced per request, and all others.
     requests: TaskTracker,
     streams: TaskTracker,
+    /// Without them, HTTP connections stay on the threads that accept them.
+    threads: Option<Arc<HttpThreads>>,
     /// Aborts all forwarding.
     cut: CancellationToken,
 }
@@ -142,11 +146,18 @@ impl Publisher {
             proxies: watch::Sender::default(),
             requests: TaskTracker::new(),
             streams: TaskTracker::new(),
+            threads: None,
             cut: CancellationToken::new(),
         };
         let (addresses, reserved, routes, open, troubles) = Default::default();
         let http_routes = Routes::new(&entrance, RoutePorts::default(), None);
         Self { addr, addresses, reserved, entrance, http_routes, routes, open, troubles }
+    }
+
+    /// Serves HTTP connections on threads that guests may borrow. Call it before [`Self::routing`].
+    pub(crate) fn with_http_threads(mut self) -> Self {
+        self.entrance.threads = Some(Arc::default());
+        self
     }
 
     /// Never publishes these TCP ports.
@@ -354,9 +365,10 @@ impl Entrance {
         mut led: Pin<Box<impl Future<Output = ()> + Send + 'static>>,
         permit: impl Send + 'static,
     ) -> impl Future<Output = ()> + Send + 'static {
-        let cut = self.cut.clone().cancelled_owned();
+        // This is polled with every request, and a child token has a mutex of its own.
+        let cut = self.cut.child_token().cancelled_owned();
         async move {
-            tokio::select! { () = led.as_mut() => {}, () = cut => {} }
+            tokio::select! { biased; () = led.as_mut() => {}, () = cut => {} }
             drop(permit);
         }
     }
@@ -430,9 +442,16 @@ impl Port {
                 let led = stream::lead(fabric, service.route.clone(), socket, ends, log);
                 self.entrance.streams.spawn(self.entrance.lead(Box::pin(led), permit));
             }
-            _ => {
+            destination => {
+                // Requests for other nodes stay on the threads of the mesh.
+                let threads = self.entrance.threads.as_ref().filter(|_| destination.may_be_local());
+                let Ok((socket, runtime)) = threads::adopt(threads.map(|it| &**it), socket) else {
+                    return;
+                };
                 let led = self.server.clone().serve(socket, ends);
-                self.entrance.requests.spawn(self.entrance.lead(Box::pin(led), permit));
+                self.entrance
+                    .requests
+                    .spawn_on(self.entrance.lead(Box::pin(led), permit), &runtime);
             }
         }
     }

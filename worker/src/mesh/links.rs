@@ -104,6 +104,8 @@ struct Inner {
     waiting: Arc<Semaphore>,
     /// The TCP listener for nodes that cannot use UDP.
     listener: Mutex<Option<TcpListener>>,
+    /// Runs the searches for paths and their links, so that none depends on a thread that guests use.
+    runtime: tokio::runtime::Handle,
     stop: CancellationToken,
 }
 
@@ -134,6 +136,7 @@ impl Links {
         Ok(Self(Arc::new(Inner {
             node,
             listener: Mutex::new(listener),
+            runtime: tokio::runtime::Handle::current(),
             stop: CancellationToken::new(),
             endpoint,
             relay: OnceLock::new(),

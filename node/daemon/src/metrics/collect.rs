@@ -111,6 +111,7 @@ fn services(page: &mut Page, services: &[(String, ServiceLoad)]) {
     each(&table::STARTS, |load| load.starts);
     each(&table::MEMORY, |load| load.memory.0);
     each(&table::MEMORY_MAX, |load| load.memory_limit.0);
+    each(&table::REQUESTS_REWOUND, |load| load.requests.rewound);
     each(&table::REQUESTS_WAITING, |load| load.requests.waiting);
     let mut cpu = page.family(&table::SERVICE_CPU);
     services.iter().for_each(|(name, load)| cpu.add_time(&[name], load.cpu));

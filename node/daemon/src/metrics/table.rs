@@ -83,6 +83,7 @@ metrics! {
     MEMORY = Gauge "skep_service_memory_bytes" ["service"] "Memory used by the service's tasks.";
     MEMORY_MAX = Gauge "skep_service_memory_limit_bytes" ["service"] "Memory limit of the service's tasks.";
     REQUESTS = Counter "skep_service_requests_total" ["service" "outcome"] "Requests to HTTP tasks, and events of triggers: served (ok), failed in the component (failed), or rejected by a full queue or dropped (refused).";
+    REQUESTS_REWOUND = Counter "skep_service_requests_rewound_total" ["service"] "Requests that got a rewound instance, and not a new or reused one.";
     REQUESTS_WAITING = Gauge "skep_service_requests_waiting" ["service"] "Requests that wait for an instance.";
     REQUEST_TIMES = Histogram "skep_service_request_duration_seconds" ["service"] "Latency of HTTP tasks up to the response headers, and of event handlers.";
     TENANT_PROCESSES = Gauge "skep_tenant_processes" ["tenant"] "The tenant's confined processes.";

@@ -224,3 +224,22 @@ fn short_jobs_that_have_begun_go_first_within_their_group_only() {
     shares.push(id, "c", MS).unwrap();
     assert_eq!(shares.pick(0), Pick::Run(id, "c"));
 }
+
+#[test]
+fn a_job_skips_the_queue_only_if_it_takes_no_other_groups_turn() {
+    let unlimited = Share::new(NanoCpus(0), NanoCpus(0));
+    let mut shares = Shares::default();
+    let (own, other) = (shares.add(unlimited), shares.add(unlimited));
+    shares.push(own, 'a', 0).unwrap();
+    assert!(shares.skip_queue(own, 0, false), "only its own job waits");
+    assert!(!shares.skip_queue(other, 0, true), "another group's job waits");
+    assert_eq!(shares.pick(0), Pick::Run(own, 'a'));
+    assert!(!shares.skip_queue(other, 0, false), "another group has all threads");
+    assert!(shares.skip_queue(other, 0, true));
+
+    let mut shares = Shares::<char>::default();
+    let limited = shares.add(Share::new(NanoCpus(100_000_000), NanoCpus(0)));
+    assert!(shares.skip_queue(limited, 0, true));
+    shares.charge(limited, PERIOD / 10, Polled::Idle);
+    assert_eq!([1, PERIOD].map(|now| shares.skip_queue(limited, now, true)), [false, true]);
+}

@@ -8,7 +8,7 @@ use skep_api::Digest;
 use wasmtime::Engine;
 
 use super::pack::Packs;
-use super::{footprint, lines, tail_calls};
+use super::{footprint, lines, rewind, tail_calls};
 use crate::PrepareError;
 use crate::code::cache::{sha256, write_entry};
 use crate::code::preview1;
@@ -61,6 +61,11 @@ impl OpenJob {
         }
         let component = |bytes: &[u8]| {
             footprint::check(engine, bytes)?;
+            // Any other component gets a new instance for each request.
+            let prepared =
+                rewind::has_handler(bytes).then(|| rewind::prepare(bytes).ok()).flatten();
+            let prepared = prepared.filter(|prepared| footprint::check(engine, prepared).is_ok());
+            let bytes = prepared.as_deref().unwrap_or(bytes);
             engine.precompile_component(bytes).map(|code| lines::append(bytes, code))
         };
         let code = if target.tier == Tier::Baseline {

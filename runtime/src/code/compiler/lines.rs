@@ -9,6 +9,7 @@ use addr2line::{Context, gimli};
 use serde::Serialize;
 use wasmparser::{Parser, Payload};
 
+use super::rewind::{MOVES_SECTION, Moves};
 use crate::code::symbols::{MAGIC, NO_SITE, Site, is_library_path};
 
 /// Marks Skep's interpreters, whose C libraries' lines would not help an app's author.
@@ -81,7 +82,9 @@ impl Table {
         });
         let dwarf = sections.and_then(Context::from_dwarf).ok()?;
         let size = module.code.len() as u64;
-        let offset = |address: u64| (module.code.start as u64 + address.min(size)) as u32;
+        let moves = module.custom_sections.get(MOVES_SECTION);
+        let moves: Moves = moves.and_then(|it| postcard::from_bytes(it).ok()).unwrap_or_default();
+        let offset = |address| (module.code.start as u64 + moves.apply(address).min(size)) as u32;
         for (address, len, _) in dwarf.find_location_range(0, size).ok()? {
             let site = self.add_sites(&dwarf, address).unwrap_or(NO_SITE);
             self.rows.insert(offset(address), site);

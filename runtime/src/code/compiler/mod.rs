@@ -23,6 +23,8 @@ mod queue;
 #[cfg(feature = "compiler")]
 mod reuse;
 #[cfg(feature = "compiler")]
+pub(crate) mod rewind;
+#[cfg(feature = "compiler")]
 mod skeleton;
 #[cfg(feature = "compiler")]
 mod tail_calls;

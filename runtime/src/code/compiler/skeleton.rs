@@ -13,7 +13,7 @@ use wasmparser::{BinaryReader, GlobalSectionReader, MemorySectionReader, ValType
 
 use crate::code::preview1::is_module;
 
-const CUSTOM: u8 = 0;
+pub(super) const CUSTOM: u8 = 0;
 pub(super) const COMPONENT_MODULE: u8 = 1;
 pub(super) const COMPONENT_COMPONENT: u8 = 4;
 const MEMORY: u8 = 5;

@@ -37,9 +37,9 @@ const POOL_MEMORIES_MAX: u32 = POOL_MEMORIES_PER_INSTANCE * POOL_INSTANCES_MAX;
 /// An instance of WASI 0.3 runs on one stack and may keep a spare.
 const POOL_STACKS_PER_INSTANCE: u32 = 2;
 /// The core instances and tables of a pooled component: a toolchain adds adapters and shims to the
-/// program. A component with more, or with several memories, would take the slots of others, and is
+/// program, and the compiler one for rewinding. A component with more, or with several memories, would take the slots of others, and is
 /// served without the pool.
-const POOL_MODULES_PER_INSTANCE: u32 = 6;
+const POOL_MODULES_PER_INSTANCE: u32 = 7;
 const POOL_TABLES_PER_INSTANCE: u32 = 4;
 /// The metadata of a pooled instance: enough for a JavaScript engine.
 pub(crate) const POOL_METADATA_MAX: u64 = 512 << 10;
@@ -63,6 +63,10 @@ const SCANNED_POOL_MEMORY: usize = 4 << 20;
 pub(crate) const SCANNED_INSTANCE_MAX: usize = 32 << 20;
 /// The resident pool has one slot for this much guest memory, up to [`POOL_WARM_SLOTS_MAX`].
 const GUEST_MEMORY_PER_RESIDENT_SLOT: Bytes = Bytes::mib(256);
+/// Idle rewound instances are charged to no task, so that they never make an allocation fail. They may keep this
+/// part of the guest memory, up to a size at which their mappings still do not matter.
+const REWOUND_MEMORY_DIVISOR: u64 = 32;
+const REWOUND_MEMORY_MAX: Bytes = Bytes::mib(256);
 
 /// The threads and memory that a runtime gives to its guests.
 #[derive(Clone, Copy)]
@@ -82,7 +86,9 @@ pub(crate) struct Engines {
     /// The slots of requests' instances on this node, pooled or not.
     pub(crate) request_slots: Arc<SlotPool>,
     pub(crate) check_slots: Arc<SlotPool>,
-    warm_slots: Arc<Semaphore>,
+    /// The slots of idle instances that are reused, and a permit for each KiB of those that are rewound.
+    pub(crate) warm_slots: Arc<Semaphore>,
+    pub(crate) rewound_kib: Arc<Semaphore>,
     on_demand: OnceLock<Result<Host, String>>,
     interpreters: OnceLock<Result<Host, String>>,
     baseline: OnceLock<Result<Host, String>>,
@@ -109,7 +115,9 @@ impl Host {
 
 impl Engines {
     pub(crate) fn new(resources: GuestResources) -> Self {
+        let rewound = REWOUND_MEMORY_MAX.0.min(resources.guest_memory.0 / REWOUND_MEMORY_DIVISOR);
         Self {
+            rewound_kib: Arc::new(Semaphore::new((rewound >> 10) as usize)),
             executor: OnceLock::new(),
             ticker: Ticker::default(),
             memory: NodeMemory::new(
@@ -185,11 +193,6 @@ impl Engines {
             Some((host, Arc::new(Semaphore::new(slots as usize))))
         };
         self.resident.get_or_init(make).as_ref()
-    }
-
-    /// The slots for idle instances.
-    pub(crate) fn warm_slots(&self) -> Arc<Semaphore> {
-        self.warm_slots.clone()
     }
 
     /// The number of requests in progress, and its limit.

@@ -14,7 +14,7 @@ mod module;
 #[cfg(feature = "wasi-0-3")]
 mod p3;
 #[cfg(test)]
-mod state_tests;
+pub(crate) mod state_tests;
 mod streams;
 mod tcp;
 mod udp;

@@ -82,7 +82,7 @@ fn addr(port: u16) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, 1], port))
 }
 
-fn task() -> Arc<Task> {
+pub(crate) fn task() -> Arc<Task> {
     let grant = Grant { limits: Limits { sockets: 4, ..Limits::default() }, ..Grant::default() };
     let plan = Plan::new(grant, Arc::<FakeNetwork>::default(), Arc::<FakeNetwork>::default());
     let executor = Executor::new(1, Ticker::default()).unwrap();

@@ -1,6 +1,6 @@
 //! Charges one instance's memory to its task.
 //!
-//! Nothing is refunded before the instance ends. wasmtime also reports failed growths for which it
+//! Nothing is refunded before the instance ends or is rewound. wasmtime also reports failed growths for which it
 //! never asked permission, so such a report cannot be matched with a charge. Growth past a declared
 //! maximum, the only failure that a guest can expect, is refused here before it is charged.
 
@@ -36,6 +36,10 @@ pub(crate) struct MemoryMeter {
     /// Whether growth past the limit first drops the task's idle instances.
     pub(crate) reclaims: bool,
 }
+
+/// The sizes of an instance's charges before they were released.
+#[derive(Clone, Copy)]
+pub(crate) struct Refund([u64; 4]);
 
 impl MemoryMeter {
     pub(crate) fn new(budget: Arc<MemoryBudget>) -> Self {
@@ -96,12 +100,22 @@ impl MemoryMeter {
         Ok(())
     }
 
-    /// Refunds everything, for an instance that will not run again and is about to be dropped.
-    pub(crate) fn release(&mut self) {
-        let Self { guest, handles, overhead, nested_stacks, .. } = self;
-        for charge in [guest, handles, overhead, nested_stacks] {
+    /// Refunds everything. The instance must not run unless it is [charged again](Self::recharge).
+    pub(crate) fn release(&mut self) -> Refund {
+        Refund(self.charges().map(|charge| {
+            let size = charge.size();
             let _never_refused = charge.resize(0);
-        }
+            size
+        }))
+    }
+
+    /// After an error, the instance must be dropped.
+    pub(crate) fn recharge(&mut self, Refund(sizes): Refund) -> Result<(), Refusal> {
+        self.charges().into_iter().zip(sizes).try_for_each(|(charge, size)| charge.resize(size))
+    }
+
+    fn charges(&mut self) -> [&mut Charge; 4] {
+        [&mut self.guest, &mut self.handles, &mut self.overhead, &mut self.nested_stacks]
     }
 
     fn grow(&mut self, size: u64, desired: usize, maximum: Option<usize>) -> bool {

@@ -9,7 +9,7 @@ use skep_api::Bytes;
 use skep_runtime_base::Refusal;
 
 pub(crate) use self::handles::handle_bytes;
-pub(crate) use self::meter::MemoryMeter;
+pub(crate) use self::meter::{MemoryMeter, Refund};
 use crate::Outcome;
 
 /// The limit of a task that states none. Without a limit, one guest could use the whole machine.

@@ -191,6 +191,7 @@ impl Invoker {
             served: self.served.load(Ordering::Relaxed),
             failed: self.failed.load(Ordering::Relaxed),
             refused: self.refused.load(Ordering::Relaxed),
+            rewound: 0,
             waiting: self.in_flight().saturating_sub(self.guests.len() as u64),
             took: self.took.read(),
         }

@@ -1,4 +1,4 @@
-//! Handles a task's requests, each in a new instance unless the service reuses instances. A reused
+//! Handles a task's requests, each in a new or rewound instance unless the service reuses instances. A reused
 //! instance of WASI 0.3 is shared: it serves several requests at once. An interpreter can instead
 //! ask to be a process, which lives as long as its task.
 //!
@@ -148,6 +148,7 @@ impl Running for Handler {
             served: self.served.load(Ordering::Relaxed),
             failed: self.failed.load(Ordering::Relaxed),
             refused: self.refused.load(Ordering::Relaxed),
+            rewound: self.instances.rewound_requests.load(Ordering::Relaxed),
             waiting: self.queued.load(Ordering::Relaxed) as u64,
             took: self.took.read(),
         }
@@ -163,7 +164,7 @@ impl Handler {
 
     pub(super) fn new(engines: Arc<Engines>, routes: Routes, task: Arc<Task>) -> Self {
         Self {
-            instances: Instances::new(engines.warm_slots(), &task),
+            instances: Instances::new(&engines, &task),
             node_slots: engines.request_slots.share(),
             engines,
             shares_instances: routes.targets().iter().any(Target::is_shared),
@@ -215,7 +216,7 @@ impl Handler {
         }
         tokio::select! {
             () = self.stops.requested.cancelled() => {}
-            never = self.instances.warm.expire() => match never {},
+            never = self.instances.expire() => match never {},
         }
         self.finished().await;
         self.responses.close();
@@ -229,7 +230,7 @@ impl Handler {
         self.open.wait().await;
         #[cfg(feature = "wasi-0-3")]
         self.process.ended().await;
-        self.instances.warm.clear();
+        self.instances.clear();
     }
 
     /// Frees the memory of one idle instance for another that grows. Returns whether there was one.
@@ -532,7 +533,10 @@ impl Handler {
         match instance.serve(request, sender, delivery).await {
             Ok(()) => {
                 flag.disarm();
-                self.instances.recycle(index, target, instance);
+                match instance.can_rewind() {
+                    true => self.instances.rewind(index, target, instance).await,
+                    false => self.instances.recycle(index, target, instance),
+                }
             }
             Err(Outcome::Exited(0)) => flag.disarm(),
             Err(outcome) => self.fail(name, &instance.explain(&outcome)),

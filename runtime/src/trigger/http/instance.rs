@@ -21,14 +21,18 @@ use super::handler::{BoxedRequest, GuestResult};
 use super::inbound;
 #[cfg(feature = "wasi-0-3")]
 use super::p3;
+use super::rewinding::may_keep_slack;
 #[cfg(feature = "wasi-0-3")]
 use super::shared::Usage;
 use super::wagi::Wagi;
 use crate::host::http::response::{Phase, Writer};
 use crate::host::http::{SettleOnDrop, Trace};
-use crate::host::state::{HasState, State, StoreData};
+use crate::host::rewind::Rewinder;
+use crate::host::state::{HasState, State, StoreData, unnoticed};
 use crate::host::task::Task;
 use crate::host::wasi_2023;
+use crate::limits::memory::Refund;
+use crate::os::pagemap::Pagemap;
 use crate::trigger::component::Loaded;
 use crate::trigger::entry::EntryPoint;
 use crate::trigger::pooled::Pooled;
@@ -38,7 +42,10 @@ use crate::{Outcome, PrepareError};
 /// How many requests one instance serves, because a guest's leaks add up.
 pub(super) const SERVED_MAX: u32 = 1000;
 
-/// The same for a task. An instance that has loaded an app is too costly to replace, so only its counter
+/// The same for one that is rewound, which can leak only in the host.
+const REWINDS_MAX: u32 = 10_000;
+
+/// [`SERVED_MAX`] for a task. An instance that has loaded an app is too costly to replace, so only its counter
 /// limits it.
 pub(super) fn served_max(task: &Task) -> u32 {
     if task.loads_app() { u32::MAX / 2 } else { SERVED_MAX }
@@ -95,6 +102,29 @@ impl Export {
         }
     }
 
+    async fn instantiate_and_save(
+        &self,
+        store: &mut Store<StoreData>,
+    ) -> wasmtime::Result<(Guest, Option<Rewinder>)> {
+        let linked = match self {
+            Self::V2(proxy) => proxy.instance_pre(),
+            #[cfg(feature = "wasi-0-3")]
+            Self::V3(entry) => entry.instance_pre(),
+            Self::Candidate(entry) | Self::Inbound(entry) => entry.instance_pre(),
+            Self::Wagi(_) => wasmtime::bail!("a command runs only once"),
+        };
+        let instance = linked.instantiate_async(&mut *store).await?;
+        let rewinder = Rewinder::save(store, instance, Pagemap::get()).await?;
+        let guest = match self {
+            #[cfg(feature = "wasi-0-3")]
+            Self::V3(entry) => Guest::V3(entry.function_of(store, instance)?),
+            Self::Candidate(entry) => Guest::Candidate(entry.function_of(store, instance)?),
+            Self::Inbound(entry) => Guest::Inbound(entry.function_of(store, instance)?),
+            Self::V2(_) | Self::Wagi(_) => Guest::V2(Proxy::new(store, &instance)?),
+        };
+        Ok((guest, rewinder))
+    }
+
     /// Whether an instance can serve several requests at once, as those of WASI 0.3 are designed to.
     pub(super) fn is_concurrent(&self) -> bool {
         !matches!(self, Self::V2(_) | Self::Candidate(_) | Self::Inbound(_) | Self::Wagi(_))
@@ -108,6 +138,7 @@ pub(super) struct Instance {
     store: Store<StoreData>,
     guest: Guest,
     served: u32,
+    rewinder: Option<Rewinder>,
     #[cfg(feature = "wasi-0-3")]
     usage: Usage,
     /// The sender of a response that is still missing. It is dropped with the instance, by which
@@ -138,14 +169,33 @@ impl Instance {
             }
         };
         store.state_mut().memory.reclaims = true;
-        match guest {
-            Ok(guest) => Ok(Self {
+        Self::of(bodies, store, guest.map(|guest| (guest, None)))
+    }
+
+    /// An instance whose state is saved, if that is possible. Nothing must have used the store's data.
+    pub(super) async fn to_rewind(
+        linked: &Export,
+        mut store: Store<StoreData>,
+    ) -> Result<Self, Outcome> {
+        let bodies = unnoticed(store.data_mut()).client.bodies.settle_on_drop();
+        let created = linked.instantiate_and_save(&mut store).await;
+        Self::of(bodies, store, created)
+    }
+
+    fn of(
+        bodies: SettleOnDrop,
+        store: Store<StoreData>,
+        created: wasmtime::Result<(Guest, Option<Rewinder>)>,
+    ) -> Result<Self, Outcome> {
+        match created {
+            Ok((guest, rewinder)) => Ok(Self {
                 _bodies: bodies,
                 #[cfg(feature = "wasi-0-3")]
                 usage: Usage::new(store.state()),
                 store,
                 guest,
                 served: 0,
+                rewinder,
                 responder: None,
                 load_permit: None,
                 _slot: None,
@@ -196,9 +246,32 @@ impl Instance {
         self.store.state().process.as_ref().map(|process| process.settings)
     }
 
-    /// Refunds its memory to the task. It must then be dropped.
-    pub(super) fn release_memory(&mut self) {
-        self.store.state_mut().memory.release();
+    /// Refunds its memory to the task. It must then be dropped, or [resumed](Self::resume).
+    pub(super) fn release_memory(&mut self) -> Refund {
+        self.store.state_mut().memory.release()
+    }
+
+    pub(super) fn served(&self) -> u32 {
+        self.served
+    }
+
+    pub(super) fn can_rewind(&self) -> bool {
+        self.rewinder.is_some() && self.served < REWINDS_MAX
+    }
+
+    /// Rewinds it after a successful request, and returns its resident memory. With `None`, it must be dropped.
+    pub(super) async fn rewind(&mut self) -> Option<u64> {
+        let rewinder = self.rewinder.as_mut()?;
+        rewinder.rewind(&mut self.store).await.ok().map(|()| rewinder.resident())
+    }
+
+    /// Charges a rewound instance to its task again, unless a new one would leave the task more room.
+    pub(super) fn resume(mut self, refund: Refund) -> Option<Self> {
+        let (slack, state) = (self.rewinder.as_ref()?.slack(), self.store.state_mut());
+        state.memory.recharge(refund).ok()?;
+        let (size, memory) = (state.memory.size(), &state.task().memory);
+        let fits = slack == 0 || may_keep_slack(slack, size, memory.used().0, memory.limit().0);
+        fits.then_some(self)
     }
 
     /// The reason for the log, if [`Self::serve`] has failed with this outcome.

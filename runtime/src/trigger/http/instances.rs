@@ -1,7 +1,8 @@
-//! Provides the instance for each request of a task: an idle one, or a new one once there is room.
+//! Provides the instance for each request of a task: an idle one, reused or rewound, or a new one once there is room.
 //!
 //! Instances of an interpreter load their app one at a time, and only if there is room for the result.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,12 +15,14 @@ use super::holders::{Holder, Holders};
 use super::instance::Instance;
 use super::memory_waits::MemoryWaits;
 use super::reuse::Reuse;
+use super::rewinding::{Rewinding, WORTHWHILE_REQUESTS};
 use super::routes::Target;
 use super::warm::Warm;
 use crate::Outcome;
-use crate::host::state::HasState;
-use crate::host::state::store;
+use crate::host::engine::Engines;
+use crate::host::state::{HasState, store, unnoticed};
 use crate::host::task::Task;
+use crate::limits::memory::Refund;
 use crate::trigger::pooled::Resident;
 
 /// How soon a health check tries again if it found no memory. It does not join the queue.
@@ -51,6 +54,10 @@ enum Reserve {
 pub(super) struct Instances {
     /// Idle instances, each with the index of its target.
     pub(super) warm: Warm<(usize, Instance)>,
+    /// The same for rewound ones, each with what it must be charged again.
+    rewound: Warm<(usize, Instance, Refund)>,
+    /// How many requests got one of those.
+    pub(super) rewound_requests: AtomicU64,
     holders: Holders,
     /// The one permit to load the app.
     loads: Arc<Semaphore>,
@@ -64,8 +71,11 @@ pub(super) struct Instances {
 }
 
 impl Instances {
-    pub(super) fn new(warm_slots: Arc<Semaphore>, task: &Task) -> Self {
+    pub(super) fn new(engines: &Engines, task: &Task) -> Self {
+        let warm_slots = engines.warm_slots.clone();
         Self {
+            rewound: Warm::new(engines.rewound_kib.clone()),
+            rewound_requests: 0.into(),
             warm: if task.loads_app() {
                 Warm::keeping_one(warm_slots)
             } else {
@@ -103,11 +113,57 @@ impl Instances {
     }
 
     pub(super) async fn provide(&self, lane: Lane, index: usize, target: &Target) -> Provided<'_> {
+        // A periodic health check would keep an instance alive forever.
+        let rewinding = target.rewinding.as_deref().filter(|_| lane != Lane::HealthCheck);
+        if let Some(rewinding) =
+            rewinding.filter(|_| !target.reuse.is_on() && !self.holders.has_queue())
+        {
+            let holder = self.holders.enter();
+            let created = match self.take_rewound(index) {
+                Some(instance) => Some(Ok(instance)),
+                None if rewinding.is_wanted() => {
+                    Some(Box::pin(create_to_rewind(target, rewinding)).await)
+                }
+                None => None,
+            };
+            if let Some(created) = created.filter(|it| self.fits(it, target, Reserve::Waived)) {
+                return (holder, created);
+            }
+        }
         match lane {
             Lane::Traffic => self.for_traffic(index, target).await,
             Lane::HealthCheck => Box::pin(self.for_health_check(index, target)).await,
             Lane::Internal => Box::pin(self.for_internal(index, target)).await,
         }
+    }
+
+    fn take_rewound(&self, index: usize) -> Option<Instance> {
+        let (_, instance, refund) = self.rewound.take(|(of, ..)| *of == index)?;
+        let instance = instance.resume(refund)?;
+        self.rewound_requests.fetch_add(1, Ordering::Relaxed);
+        Some(instance)
+    }
+
+    /// Rewinds an instance after a successful request, and keeps it for the next.
+    pub(super) async fn rewind(&self, index: usize, target: &Target, mut instance: Instance) {
+        let Some(resident) = instance.rewind().await else { return };
+        if instance.served() == WORTHWHILE_REQUESTS {
+            target.rewinding.iter().for_each(|rewinding| rewinding.note_success());
+        }
+        let kib = u32::try_from((resident + target.instance_overhead) >> 10).unwrap_or(u32::MAX);
+        let refund = instance.release_memory();
+        self.rewound.keep_in(kib, (index, instance, refund));
+    }
+
+    /// Drops expired instances, for as long as this is polled.
+    pub(super) async fn expire(&self) -> Infallible {
+        tokio::select! { never = self.warm.expire() => never, never = self.rewound.expire() => never }
+    }
+
+    /// Drops all idle instances.
+    pub(super) fn clear(&self) {
+        self.warm.clear();
+        self.rewound.clear();
     }
 
     /// Makes traffic leave memory for a health check.
@@ -295,6 +351,12 @@ async fn create(target: &Target) -> Result<Instance, Outcome> {
     }
     store.state_mut().memory.charge_overhead(target.instance_overhead)?;
     Ok(Instance::new(linked, store).await?.holding(slot))
+}
+
+async fn create_to_rewind(target: &Target, rewinding: &Rewinding) -> Result<Instance, Outcome> {
+    let mut store = store(rewinding.export.engine(), &target.task);
+    unnoticed(store.data_mut()).memory.charge_overhead(target.instance_overhead)?;
+    Instance::to_rewind(&rewinding.export, store).await
 }
 
 /// The size of the [`Reserve`] while the task uses this much.

@@ -27,6 +27,7 @@ mod process;
 mod queued;
 mod request_log;
 mod reuse;
+mod rewinding;
 mod router;
 mod routes;
 mod serve;

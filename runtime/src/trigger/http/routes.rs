@@ -12,6 +12,7 @@ use skep_api::{App, Error, RouteCaptures};
 use super::handler::{Handler, HttpResponse, Lane, plain};
 use super::instance::Export;
 use super::reuse::Reuse;
+use super::rewinding::Rewinding;
 use super::router::{Destination, Match, Route, Router};
 use super::site::Site;
 use super::wagi::Wagi;
@@ -36,6 +37,8 @@ pub(super) struct Target {
     pub(super) resident: Option<Resident<Export>>,
     /// Whether an instance serves further requests.
     pub(super) reuse: Reuse,
+    /// Used unless instances are reused.
+    pub(super) rewinding: Option<Box<Rewinding>>,
     /// Stays empty unless its instances are shared.
     #[cfg(feature = "wasi-0-3")]
     pub(super) queue: super::shared::CallQueue,
@@ -55,6 +58,7 @@ impl Target {
             linked,
             resident,
             reuse: Reuse::new(reuses),
+            rewinding: pooled.for_rewinding().cloned().map(Rewinding::new).map(Box::new),
             #[cfg(feature = "wasi-0-3")]
             queue: Default::default(),
             task: task.clone(),
@@ -77,6 +81,7 @@ impl Target {
             linked: Export::Wagi(Arc::new(wagi)),
             resident: None,
             reuse: Reuse::new(false),
+            rewinding: None,
             #[cfg(feature = "wasi-0-3")]
             queue: Default::default(),
             task: task.clone(),

@@ -1,7 +1,7 @@
-//! Idle instances that are kept for reuse (`skep.instance_reuse`).
+//! Idle instances that are kept for the next request, reused (`skep.instance_reuse`) or rewound.
 //!
-//! They hold their task's memory and slots of the node's pool. All tasks share a fixed number of
-//! such slots, and an instance that finds none is dropped, so idle instances never block new ones.
+//! All tasks share a fixed number of slots for each kind,
+//! and an instance that finds none is dropped, so idle instances never block new ones.
 //! The most recently used is reused first, so the others soon expire when the load falls.
 
 use std::convert::Infallible;
@@ -56,11 +56,16 @@ impl<T> Warm<T> {
 
     /// Keeps an instance, if a slot is free.
     pub(super) fn keep(&self, instance: T) {
+        self.keep_in(1, instance);
+    }
+
+    /// The same for one that takes several slots.
+    pub(super) fn keep_in(&self, slots: u32, instance: T) {
         let mut idle = self.idle.lock();
         let slot = if idle.len() < self.lasting {
             None
         } else {
-            let Ok(slot) = self.slots.clone().try_acquire_owned() else { return };
+            let Ok(slot) = self.slots.clone().try_acquire_many_owned(slots) else { return };
             Some(slot)
         };
         idle.push(Idle { instance, since: Instant::now(), _slot: slot });

@@ -74,7 +74,7 @@ impl Links {
     /// Opens a link through the leader.
     pub(super) async fn relayed_link(&self, node: Id<Node>) -> Option<Arc<Link>> {
         let links = self.clone();
-        let opening = tokio::spawn(async move {
+        let opening = self.0.runtime.spawn(async move {
             let opened = links.open_tunnel(node, Content::Invite(node.to_string())).await;
             opened.inspect_err(|error| tracing::debug!(%node, %error, "no relayed link")).ok()
         });

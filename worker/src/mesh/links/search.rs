@@ -160,7 +160,7 @@ impl Links {
                 if search.retry.is_none_or(|(at, _)| at.elapsed() >= RETRY_INTERVAL) =>
             {
                 search.retry = Some((Instant::now(), true));
-                tokio::spawn(skep_api::boxed(self.clone().retry(node, addr)));
+                self.0.runtime.spawn(skep_api::boxed(self.clone().retry(node, addr)));
             }
             _ => {}
         });
@@ -198,7 +198,7 @@ impl Links {
         let Some(addr) = other.address().filter(|_| other.search.is_none()) else { return };
         let was_relayed = other.last_path == Some(Path::Relayed) && other.best_link().is_none();
         let links = self.clone();
-        let task = tokio::spawn(async move {
+        let task = self.0.runtime.spawn(async move {
             let search = Box::pin(links.search((node, addr), reach, was_relayed));
             links.0.stop.run_until_cancelled(search).await;
         });
