@@ -211,10 +211,16 @@ impl Site {
             }
             _ => return Ok(Vec::new()),
         };
-        self.stacks[stack].replacing = Some((view.find_node(from)?.id, view.find_node(to)?.id));
+        let nodes = (view.find_node(from)?.id, view.find_node(to)?.id);
         let (volume, to, from) = (volume.to_owned(), to.to_owned(), Some(from.to_owned()));
         let request = MoveRequest { volume, to, from, replaces: true };
-        volume_moves::admit_move(view, &request).map(|it| it.0)
+        // A later command, refused or not, does not take back what an unfinished one has named.
+        let (changes, _) = volume_moves::admit_move(view, &request)?;
+        let (moves, replacing) = (volume_moves::all(view), &mut self.stacks[stack].replacing);
+        replacing
+            .retain(|(from, to)| moves.iter().any(|it| (it.from, it.to) == (*from, Some(*to))));
+        replacing.insert(nodes);
+        Ok(changes)
     }
 
     /// Now and then, backs up each stack with one replica that runs well.

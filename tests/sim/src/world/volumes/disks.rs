@@ -245,7 +245,7 @@ impl Site {
                 return Err("the disk is full");
             }
             let stack = &mut self.stacks[copy.stack];
-            if stack.replacing == Some((transfer.from, transfer.to)) {
+            if stack.replacing.contains(&(transfer.from, transfer.to)) {
                 let places = displaced.iter().chain([&transfer.to]).map(|it| (*it, name.clone()));
                 for other in places.filter_map(|place| self.disks.copies.get(&place)) {
                     stack.give_up(&(&other.writes - &copy.writes));

@@ -179,6 +179,12 @@ impl Site {
 mod tests {
     use super::*;
 
+    /// The operator repeats `volume move --replace` with another destination, which is refused.
+    #[test]
+    fn a_refused_replacement_leaves_the_one_in_progress_in_force() {
+        assert_eq!(run_volumes(860, &Setting::default()).violation.map(|it| it.to_string()), None);
+    }
+
     #[test]
     fn each_promise_notices_a_mistake_of_a_shell() {
         let broken = |seed, bug| run_with(seed, &Setting::default(), bug).violation;

@@ -47,8 +47,9 @@ pub(super) struct Stack {
     /// How often a restore has replaced its files.
     pub(super) restores: u64,
     pub(super) replaced: Option<Replaced>,
-    /// The source and the destination of the operator's last `volume move --replace`.
-    pub(super) replacing: Option<(Id<Node>, Id<Node>)>,
+    /// The sources and destinations of the operator's last admitted `volume move --replace`, and of
+    /// the earlier ones that were unfinished then.
+    pub(super) replacing: BTreeSet<(Id<Node>, Id<Node>)>,
 }
 
 #[derive(Debug, Clone)]
