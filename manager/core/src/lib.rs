@@ -38,6 +38,7 @@ pub use query::capabilities::{excluded_imports_warning, note_interfaces, usable_
 pub use query::depends_on::unmet_dependencies;
 pub use query::devices::device_warnings;
 pub use query::dirty::Dirty;
+pub use query::held::check_not_held;
 pub use query::in_shell::{has_entry_script, health_script_warning, runs_in_shell};
 pub use query::live::live_images;
 pub use query::needs::{Dependent, Needs, Provider, Removal, Resource};

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use skep_api::{
     CollectMap, Error, ErrorKind, Id, Node, NodeState, Result, Service, Task, TaskState,
 };
-use skep_manager_core::{View, mesh_places};
+use skep_manager_core::{View, check_not_held, mesh_places};
 use skep_wire::pb::{self, LogSource};
 use tokio::sync::{mpsc, watch};
 
@@ -330,11 +330,14 @@ impl Broker {
                 *progress = Progress::Absent;
                 let name =
                     stored.map_or_else(|| node.to_string(), |n| n.description.hostname.clone());
+                let held = stored.and_then(|stored| check_not_held(stored).err());
+                let fault =
+                    held.map_or_else(|| format!("node {name} is not available"), |it| it.message);
                 warnings.push(match open.wanted.of_all {
-                    Some(missing) => format!("node {name} is not available: {missing}"),
+                    Some(missing) => format!("{fault}: {missing}"),
                     None => format!(
                         "incomplete log stream: some logs could not be retrieved for the following \
-                         reasons: node {name} is not available"
+                         reasons: {fault}"
                     ),
                 });
             }

@@ -1,7 +1,7 @@
 //! Serves the profile of a task, as a log that its node writes for one reader.
 
 use skep_api::{Error, ErrorKind, ExternalServer, NodeState, Result, TaskState};
-use skep_manager_core::View;
+use skep_manager_core::{View, check_not_held};
 use skep_wire::pb::{self, LogSource};
 use tonic::Request;
 
@@ -33,6 +33,7 @@ pub(super) fn check(view: &View, id: &str) -> Result<()> {
             ("it stands for an external server".to_owned(), "use that server's own tools")
         }
         Some(node) if node.status.state != NodeState::Ready => {
+            check_not_held(node)?;
             let name = &node.description.hostname;
             (format!("node {name} is not available"), "try again when it is ready")
         }

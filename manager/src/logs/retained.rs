@@ -99,6 +99,7 @@ pub(super) fn expect_daemon_log(view: &View, nodes: &BTreeSet<Id<Node>>) -> Resu
         return Err(Error::invalid(format!("specify exactly one node, got {}", nodes.len())));
     };
     let node = view.node(*id).ok_or_else(|| Error::not_found(format!("node {id} not found")))?;
+    skep_manager_core::check_not_held(node)?;
     if node.status.state == NodeState::Ready {
         return Ok(());
     }

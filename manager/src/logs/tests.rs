@@ -282,6 +282,19 @@ fn a_follower_gets_the_lines_of_a_node_that_was_down_at_first() {
 }
 
 #[test]
+fn a_held_node_is_said_to_need_an_upgrade() {
+    let (mut swarm, broker) = (Swarm::new(), Broker::default());
+    let mut held = swarm.view().node(Id::from_u128(1)).expect("made before").clone();
+    (held.description.level, held.status.state) = (10, NodeState::Unknown);
+    swarm.apply(vec![Change::Update(Object::Node(held))]);
+    let reading = broker.open(&swarm.view(), request(false)).expect("opened");
+    let warnings = broker.review(&reading, &swarm.view()).expect("said");
+    assert!(warnings[0].ends_with("reasons: node n1 needs an upgrade"), "{warnings:?}");
+    let error = expect_daemon_log(&swarm.view(), &[Id::from_u128(1)].into()).unwrap_err();
+    assert_eq!(error.message, "node n1 needs an upgrade");
+}
+
+#[test]
 fn the_daemon_log_of_an_absent_node_is_an_error() {
     let mut swarm = Swarm::new();
     swarm.lose(2);

@@ -7,6 +7,8 @@
 //! | it is silent, also for a new leader | it is not marked down, and its tasks stay in names, ports and routes |
 //! | a task needs a node | it gets none, also of a global service |
 //! | an update or rotation reaches its task | a replicated service waits; a global one catches up after the upgrade |
+//! | a change ends every task of a service that it knows | its ports, routes and callers of that service fail, which the change lists as a loss |
+//! | `exec`, `logs`, a promotion, or a move of a store or a copy of a volume needs it | the error says that it needs an upgrade |
 //! | it no longer fits its task, or the service would rebalance, scale down by itself or sleep | nothing |
 //! | it is the home of a store | the store's users start only on nodes that already ran one, because it admits no others |
 //! | it is drained | only its tasks without volumes and without such a store are replaced |
@@ -19,11 +21,13 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use skep_api::{Id, Node, Result, Service, StoreIdentity, StoreRecord, Task};
+use skep_api::{Id, Node, NodeState, Result, Service, StoreIdentity, StoreRecord, Task, TaskState};
 
 use crate::query::mounts::has_volumes;
 use crate::query::stores::{task_owner, uses_stores};
 use crate::state::{View, refused};
+
+const REMEDY: &str = "upgrade it to the managers' version of Skep";
 
 /// Whether `task` has not ended, and is on a held node.
 pub(crate) fn has(view: &View, task: &Task) -> bool {
@@ -33,6 +37,14 @@ pub(crate) fn has(view: &View, task: &Task) -> bool {
 /// Whether a held node has an active task of `service`.
 pub(crate) fn has_task_of(view: &View, service: &Service) -> bool {
     view.spread_of(service.id).any(|(node, _)| is_held(view, node))
+}
+
+/// Whether `task` runs, and did so when the held `node` was last told of the swarm's tasks.
+pub(crate) fn knows(node: &Node, task: &Task) -> bool {
+    // Until the leader marks it as silent, `since` is the start of its last session.
+    let was_told = |at| node.status.state == NodeState::Ready || at <= node.status.since;
+    task.status.state == TaskState::Running
+        && (task.node == Some(node.id) || task.status.started_at.is_some_and(was_told))
 }
 
 /// Whether `task` stays even if its node is drained: it would go on writing to its volumes, or its
@@ -61,10 +73,17 @@ pub(crate) fn store_clients(view: &View, task: &Task) -> Option<BTreeSet<Id<Node
 
 /// Refuses a request that needs the cooperation of a held node.
 pub(crate) fn check(view: &View, node: Id<Node>) -> Result<()> {
-    let Some(node) = view.node(node).filter(|node| node.is_held()) else { return Ok(()) };
-    Err(refused(format!("node {} needs an upgrade", node.description.hostname)).hint(
-        "upgrade it to the managers' version of Skep, or remove it with `skep node rm --force`",
-    ))
+    let checked = view.node(node).map_or(Ok(()), check_not_held);
+    checked
+        .map_err(|error| error.hint(format!("{REMEDY}, or remove it with `skep node rm --force`")))
+}
+
+/// Refuses a request to a held node that only its upgrade makes possible.
+pub fn check_not_held(node: &Node) -> Result<()> {
+    if !node.is_held() {
+        return Ok(());
+    }
+    Err(refused(format!("node {} needs an upgrade", node.description.hostname)).hint(REMEDY))
 }
 
 fn is_held(view: &View, node: Id<Node>) -> bool {

@@ -40,7 +40,7 @@ use skep_api::{
 };
 
 pub(crate) use self::lint::{lint, lint_cuts};
-pub(crate) use self::spec::{config_spec, secret_spec, service_spec};
+pub(crate) use self::spec::{config_spec, secret_spec, service_spec, set_all};
 use crate::{
     Change, Dirty, Entry, Force, Key, Object, ServiceWrite, Store, View, admit_create_config,
     admit_create_network, admit_create_secret, admit_create_service, admit_remove_config,

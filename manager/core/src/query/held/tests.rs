@@ -1,9 +1,13 @@
-use skep_api::{Id, NodeState, StoreRecord, TaskState, Workload, WorkloadKind};
+use skep_api::{
+    Id, NodeRole, NodeSpec, NodeState, Role, SecretBytes, StoreRecord, TaskState, Workload,
+    WorkloadKind,
+};
 
 use crate::report::problems;
 use crate::tests::{Cluster, cluster};
 use crate::{
-    Change, Force, Object, admit_remove_node, begin_store_survey, explain_service, waits_for,
+    Change, Force, Object, StoreName, StreamRequest, admit_remove_node, admit_rotate_secret,
+    admit_task_stream, admit_update_node, begin_store_survey, explain_service, waits_for,
 };
 
 const KEY_VALUE: &str = "wasi:keyvalue/store@0.2.0-draft";
@@ -164,5 +168,76 @@ fn the_users_of_a_store_on_a_held_node_stay_where_it_admits_them() {
         swarm.run("node a old unknown\nrun");
         play(&mut swarm, script);
         assert_eq!(wanted(&swarm), expected, "{script}");
+    }
+}
+
+#[test]
+fn a_service_is_rebalanced_and_scaled_down_only_after_the_upgrade() {
+    for (settings, demand, [before, after]) in [
+        ("replicas=2 label=skep.rebalance:true", None, ["a a", "a b"]),
+        ("label=skep.autoscale:max=2,requests=1", Some(2), ["a a", "a"]),
+    ] {
+        let mut swarm = cluster(&format!("node a\nsvc web {settings}\nrun"));
+        let service = swarm.view().service_named("web").unwrap().id;
+        swarm.apply(Vec::from_iter(demand.map(|tasks| Change::ServiceDemand { service, tasks })));
+        swarm.run("run\nnode a old unknown\nnode b\nrun");
+        for (script, expected) in [("", before), ("node a upgraded ready", after)] {
+            play(&mut swarm, script);
+            assert_eq!(wanted(&swarm), expected, "{settings}: {script}");
+        }
+    }
+}
+
+#[test]
+fn a_rotation_restarts_its_task_only_after_the_upgrade() {
+    for settings in ["", "mode=global"] {
+        let mut swarm = cluster(&format!("node a\nsecret key\nsvc web secret=key {settings}\nrun"));
+        let task = swarm.view().tasks().next().unwrap().id;
+        swarm.run("node a old unknown\nnode b\nrun\nwait 1");
+        let content = SecretBytes::new(b"new".to_vec());
+        let rotation = admit_rotate_secret(&swarm.view(), "key", content, &mut swarm.ids);
+        swarm.write(rotation.unwrap().0);
+        for (script, stays) in [("", true), ("node a ready", true), ("node a upgraded", false)] {
+            play(&mut swarm, script);
+            let is_wanted = swarm.view().task(task).is_some_and(|it| it.is_wanted());
+            assert_eq!(is_wanted, stays, "{settings}: {script}");
+        }
+    }
+}
+
+#[test]
+fn a_store_moves_neither_from_nor_to_a_held_node() {
+    for (from, to) in [("a", "b"), ("b", "a")] {
+        let mut swarm = held("");
+        let view = swarm.view();
+        let [from, to] = [from, to].map(|host| view.find_node(host).unwrap().id);
+        let store = StoreRecord { id: Id::from_u128(1), home: from.into() };
+        swarm.apply(vec![view.put_record("service:web/default", "", &store)]);
+        let name = StoreName::parse("service:web/default").unwrap();
+        let refusal = name.admit_move(&swarm.view(), to.into()).unwrap_err();
+        assert_eq!(refusal.message, "node a needs an upgrade");
+        swarm.run("node a upgraded ready");
+        assert_eq!(name.admit_move(&swarm.view(), to.into()).unwrap().0, store);
+    }
+}
+
+#[test]
+fn exec_and_a_promotion_say_that_it_needs_an_upgrade() {
+    for (script, expected) in [
+        ("", Some("node a needs an upgrade")),
+        ("node a ready", Some("node a needs an upgrade")),
+        ("node a upgraded ready", None),
+    ] {
+        let mut swarm = held("");
+        swarm.run(script);
+        let view = swarm.view();
+        let node = view.find_node("a").unwrap();
+        let spec = NodeSpec { role: NodeRole::Manager, ..node.spec.clone() };
+        let promotion = admit_update_node(&view, node.id, node.meta.version, spec, &[].into());
+        let (target, role) = ("web", Role::Admin);
+        let exec = StreamRequest { target, node: None, is_exec: true, role, stack: None };
+        for error in [promotion.err(), admit_task_stream(&view, exec).err()] {
+            assert_eq!(error.map(|it| it.message).as_deref(), expected, "{script}");
+        }
     }
 }

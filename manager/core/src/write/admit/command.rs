@@ -343,6 +343,7 @@ impl<'a> Places<'a> {
     }
 
     fn check(&self, node: &Node) -> Result<()> {
+        crate::query::held::check_not_held(node)?;
         let (name, host) = (&self.service.spec.name, &node.description.hostname);
         let (fault, fix) = if node.status.state != NodeState::Ready {
             ("it is not ready", "start that node")

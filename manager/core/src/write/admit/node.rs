@@ -53,6 +53,7 @@ fn check_promotion(node: &Node) -> Result<()> {
             refused(message).hint("install the `skep` package on it, then repeat the promotion")
         );
     }
+    crate::query::held::check_not_held(node)?;
     if node.status.state == NodeState::Ready {
         return Ok(());
     }

@@ -298,7 +298,7 @@ impl Admission<'_> {
             WriteKind::Services | WriteKind::Update(_) => Occasion::Update,
             WriteKind::Deploy { stack, .. } => Occasion::Deploy(stack),
         };
-        let mut lost = losses(view, changes, occasion);
+        let mut lost = losses(view, changes, occasion, self.stack);
         lost.extend(placement_warnings(view, changes));
         lost.extend(window_notices(view, changes));
         lost.extend(subscription_warnings(view, changes, self.subscribers));

@@ -12,6 +12,7 @@ use skep_api::{
 };
 
 use super::admit_owner;
+use crate::query::held::check_not_held;
 use crate::state::{Change, Object, View, refused};
 use crate::write::decide::demand;
 
@@ -132,6 +133,7 @@ pub fn admit_attach(
     let Some(node) = node else { return Ok(None) };
     // The status of a job explains why it waits for its node.
     if !swarm.node(node).is_some_and(|node| node.status.state == NodeState::Ready) {
+        swarm.node(node).filter(|_| !is_from_start).map_or(Ok(()), check_not_held)?;
         let error = refused(format!("the node of {name} is not ready"));
         let error = error.hint("try again when `skep node ls` shows it as ready");
         return if is_from_start { Ok(None) } else { Err(error) };
@@ -273,6 +275,7 @@ fn check_task(
 }
 
 fn check_node(node: &Node) -> Result<()> {
+    check_not_held(node)?;
     let (fault, fix) = if node.status.state != NodeState::Ready {
         ("is not ready", "try again when `skep node ls` shows it as ready")
     } else if node.description.has(capability::NO_EXEC) {

@@ -131,6 +131,16 @@ pub(super) fn servers(old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
     })
 }
 
+/// Whether `task` is certain to be stopped once its service is `next`. `None` ends all.
+pub(super) fn ends(view: &View, task: &Task, next: Option<&Service>) -> bool {
+    let Some(next) = next else { return true };
+    let is_surplus = next.replicas() == Some(0) && !next.is_asleep();
+    let is_excluded =
+        task.node.and_then(|it| view.node(it)).is_some_and(|it| !suits(view, next, it));
+    let is_replaced = view.spec_of(task).is_some_and(|own| replaces_tasks(own, &next.spec));
+    (is_surplus || is_excluded || is_replaced) && Pin::of_task(view, task).is_none()
+}
+
 /// The tasks that end although their nodes report files in their writable layers. `next` is `None`
 /// if all end.
 pub(super) fn layers(view: &View, stored: &Service, next: Option<&Service>) -> Option<String> {
@@ -138,16 +148,8 @@ pub(super) fn layers(view: &View, stored: &Service, next: Option<&Service>) -> O
         let faults = task.node.and_then(|node| view.get::<NodeFaults>(&node.to_string()));
         faults.is_some_and(|it| it.written_layers.contains(&task.id))
     };
-    let ends = |task: &Task| {
-        let Some(next) = next else { return true };
-        let is_surplus = next.replicas() == Some(0) && !next.is_asleep();
-        let is_excluded =
-            task.node.and_then(|it| view.node(it)).is_some_and(|it| !suits(view, next, it));
-        let is_replaced = view.spec_of(task).is_some_and(|own| replaces_tasks(own, &next.spec));
-        (is_surplus || is_excluded || is_replaced) && Pin::of_task(view, task).is_none()
-    };
     let written = view.tasks_of(stored.id).filter(|it| it.is_active() && has_written(it));
-    let (ending, others): (Vec<&Task>, Vec<&Task>) = written.partition(|it| ends(it));
+    let (ending, others): (Vec<&Task>, Vec<&Task>) = written.partition(|it| ends(view, it, next));
     // The orchestrator chooses the tasks of a scale-down later.
     let shrinks = next.is_some_and(|it| it.replicas() < stored.replicas() && !it.is_asleep());
     let (verb, tasks) =

@@ -1,5 +1,5 @@
 //! The one list of what a deploy, rollback or restore gives up. A change that only brings new code
-//! or settings has an empty list.
+//! or settings has an empty list, unless a node is held.
 //!
 //! | a service loses | unless |
 //! |---|---|
@@ -11,8 +11,10 @@
 //! | the address of an external server | the service is removed |
 //! | the files in its tasks' writable layers | no node has reported any |
 //! | code from the editor, or its pins | |
+//! | its ports, routes and callers on a held node | a task that the node knows stays, or the node knows none |
 
 mod data;
+mod held_nodes;
 #[cfg(test)]
 mod tests;
 
@@ -48,11 +50,17 @@ pub(crate) enum Occasion<'a> {
 /// A warning for each password, address list, secret value, mount and so on that `changes` take from
 /// a service.
 pub fn removal_warnings(view: &View, changes: &[Change]) -> Vec<String> {
-    losses(view, changes, Occasion::Update)
+    losses(view, changes, Occasion::Update, None)
 }
 
-/// Applies the module's table to the whole swarm's `view`. Each line names its service.
-pub(crate) fn losses(view: &View, changes: &[Change], occasion: Occasion<'_>) -> Vec<String> {
+/// Applies the module's table to the whole swarm's `view`. Each line names its service. `scope` is
+/// the stack that the caller is limited to.
+pub(crate) fn losses(
+    view: &View,
+    changes: &[Change],
+    occasion: Occasion<'_>,
+    scope: Option<&str>,
+) -> Vec<String> {
     let service_of = |change: &Change| match change {
         Change::Create(Object::Service(it)) | Change::Update(Object::Service(it)) => Some(it.id),
         Change::Remove(Key::Service(id)) => Some(*id),
@@ -64,12 +72,16 @@ pub(crate) fn losses(view: &View, changes: &[Change], occasion: Occasion<'_>) ->
     let after = applied(view, &changes);
     // A route may move to another service of the request.
     let declared = RouteTable::new(written.iter().flat_map(|id| after.declared_routes(*id)));
-    let added = written.iter().filter_map(|id| after.service(*id));
-    let added = Vec::from_iter(added.filter(|it| view.service_named(&it.spec.name).is_none()));
+    let present = Vec::from_iter(written.iter().filter_map(|id| after.service(*id)));
+    let mut added = present.clone();
+    added.retain(|it| view.service_named(&it.spec.name).is_none());
+    let ends_tasks = matches!(occasion, Occasion::Restore);
+    let outcome = held_nodes::Outcome { after: &after, written: &present, ends_tasks, scope };
     let (mut warnings, mut seen) = (Vec::new(), BTreeSet::new());
     for stored in written.iter().filter(|id| seen.insert(**id)).filter_map(|id| view.service(*id)) {
         let mut lost = protections(view, &after, stored, &declared, occasion);
         lost.extend(of_service((view, &after), stored, &added, occasion));
+        lost.extend(held_nodes::cut_off(view, stored, &outcome));
         warnings.extend(lost.iter().map(|what| line(stored, what)));
         // A rollback's history has that code.
         let next = after.service(stored.id).filter(|next| !is_rolling_back(next));

@@ -54,7 +54,7 @@ fn deployed(services: &[&str]) -> Cluster {
 fn listed(swarm: &mut Cluster, services: &[&str], prune: Prune) -> String {
     let (view, request) = (swarm.view(), request(services, prune));
     let (changes, _) = admit_stack(&view, request.clone(), &mut swarm.ids).unwrap();
-    let lines = losses(&view, &changes, Occasion::Deploy(&request));
+    let lines = losses(&view, &changes, Occasion::Deploy(&request), None);
     lines.join("\n").replace("service s_web: this change ", "")
 }
 
@@ -115,7 +115,7 @@ fn a_rollback_and_a_restore_list_what_the_earlier_version_lacks() {
         let web = view.service_named("s_web").unwrap();
         let back = admit_update_service(&view, web.id, web.meta.version, ServiceWrite::Rollback);
         let plan = plan_removals(&view, request(&[earlier], Prune::Keep), &data, &mut swarm.ids);
-        for said in [losses(&view, &back.unwrap(), Occasion::Update), plan] {
+        for said in [losses(&view, &back.unwrap(), Occasion::Update, None), plan] {
             assert!(said.concat().contains(expected), "{present}: {said:?}");
         }
     }
@@ -187,5 +187,91 @@ fn only_a_task_that_has_written_and_will_end_loses_its_layer() {
     assert!(said.starts_with("may delete the files that s_web.2 wrote"), "{said}");
     let view = swarm.view();
     let unchanged = Change::Update(Object::Service(view.service(task.service).unwrap().clone()));
-    assert_eq!(losses(&view, &[unchanged], Occasion::Restore).len(), 1);
+    assert_eq!(losses(&view, &[unchanged], Occasion::Restore, None).len(), 1);
+}
+
+/// `web` starts on `b`. The lines of `before` run until `a` is held, and those of `since` later.
+fn with_held_node(web: &str, before: &str, since: &str) -> Cluster {
+    let [before, since] = [before, since].map(|lines| lines.replace("; ", "\nrun\n"));
+    cluster(&format!(
+        "node b\nnet n\nnet other\nsvc web {web}\nrun\nnode a\nrun\n{before}\nrun\nwait 30\n\
+         node a old unknown\nrun\nwait 30\n{since}\nrun\nwait 30\nrun"
+    ))
+}
+
+/// What a write of `web` breaks, and where. `change` has its new settings, or is `rollback` or `rm`.
+fn broken(swarm: &Cluster, change: &str, scope: Option<&str>) -> String {
+    let view = swarm.view();
+    let web = view.service_named("web").unwrap();
+    let update = |write| admit_update_service(&view, web.id, web.meta.version, write);
+    let changes = match change {
+        "rm" => crate::admit_remove_service(&view, web.id),
+        "rollback" => update(ServiceWrite::Rollback),
+        _ => {
+            let mut spec = skep_api::ServiceSpec::clone(&web.spec);
+            crate::tests::set_all(&mut spec, &Vec::from_iter(change.split(' ')));
+            update(ServiceWrite::Spec(Box::new(spec)))
+        }
+    };
+    let lines = losses(&view, &changes.unwrap(), Occasion::Update, scope).join("\n");
+    lines.replace("service web: this change breaks ", "")
+}
+
+#[test]
+fn a_change_lists_what_it_breaks_on_a_held_node() {
+    const NEW: &str = "image=web:2";
+    const PORT: &str = "port=81:8080";
+    const CALLER: &str = "svc app net=n constraint=node.hostname==a";
+    const ALL: &str = "port=81:8080 net=n label=skep.routes:a.test";
+    for (web, before, since, change, expected) in [
+        (PORT, "", "", NEW, "port 81/tcp"),
+        (PORT, "", "node a ready", NEW, "port 81/tcp"),
+        (PORT, "", "", "force=1", "port 81/tcp"),
+        (PORT, "", "", "replicas=0", "port 81/tcp"),
+        (PORT, "node a pause; update web image=web:0; wait 30", "", "rollback", "port 81/tcp"),
+        ("label=skep.routes:a.test", "", "", NEW, "route a.test"),
+        ("net=n", CALLER, "", NEW, "calls to it by name"),
+        (ALL, CALLER, "", NEW, "port 81/tcp, route a.test and calls to it by name"),
+        // No task ends, or one that the node knows stays.
+        (PORT, "", "", "label=note:x", ""),
+        (PORT, "", "", "replicas=2", ""),
+        ("port=81:8080 replicas=2", "", "", "replicas=1", ""),
+        (PORT, "update web replicas=2", "", NEW, ""),
+        ("port=81:8080 mode=global", "", "", NEW, ""),
+        (PORT, "", "node b old unknown", NEW, ""),
+        // The node does not use the service.
+        ("net=n", "", "", NEW, ""),
+        ("net=other", CALLER, "", NEW, ""),
+        ("net=n label=skep.traffic:local", CALLER, "", NEW, ""),
+        ("host-port=81:8080", "", "", NEW, ""),
+        (PORT, "node a lowest-port=1024", "", NEW, ""),
+        // It has lost the service already, or every node does.
+        (PORT, "", "update web force=1", NEW, ""),
+        (PORT, "", "", "no-port=yes image=web:2", ""),
+        ("net=n", CALLER, "", "no-net=yes", ""),
+        (ALL, CALLER, "", "rm", ""),
+        (PORT, "", "node a upgraded ready", NEW, ""),
+    ] {
+        let rest = " on the held node a, which cannot reach new tasks; upgrade it first";
+        let expected = if expected.is_empty() { String::new() } else { [expected, rest].concat() };
+        let said = broken(&with_held_node(web, before, since), change, None);
+        assert_eq!(said, expected, "{web}: {before}: {since}: {change}");
+    }
+}
+
+#[test]
+fn many_held_nodes_are_counted() {
+    let others = ["c", "d", "e", "f"].map(|host| format!("node {host} old unknown")).join("; ");
+    assert_eq!(
+        broken(&with_held_node("port=81:8080", &others, ""), "image=web:2", None),
+        "port 81/tcp on the held nodes a, c, d and 2 more, which cannot reach new tasks; upgrade \
+         them first"
+    );
+}
+
+#[test]
+fn a_limited_caller_does_not_learn_where_other_tasks_run() {
+    let swarm = with_held_node("net=n", "svc app net=n constraint=node.hostname==a", "");
+    assert_ne!(broken(&swarm, "image=web:2", None), "");
+    assert_eq!(broken(&swarm, "image=web:2", Some("shop")), "");
 }

@@ -83,7 +83,7 @@ pub fn plan_removals(
     ids: &mut IdGen,
 ) -> Vec<String> {
     match draft_finish(view, request, data, ids) {
-        Ok((changes, _)) => losses(view, &changes, Occasion::Restore),
+        Ok((changes, _)) => losses(view, &changes, Occasion::Restore, None),
         Err(error) => vec![format!("warning: the restore would be refused: {}", error.message)],
     }
 }
