@@ -2,7 +2,7 @@
 //!
 //! hyper is generic over a connection's stream, service and body, and each combination adds its own copy of the
 //! protocol code to the crate that uses it. These functions take one type of each. The binary therefore has a single
-//! copy, which is optimised for speed while its callers are optimised for size.
+//! copy, which is optimised for speed, whatever its callers are.
 //!
 //! The crate is internal, except for the items that `skep-runtime` re-exports.
 

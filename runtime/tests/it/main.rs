@@ -24,6 +24,7 @@ mod preview1;
 mod preview1_calls;
 mod proposals;
 mod reuse;
+mod rewind;
 #[cfg(feature = "wasi-0-3")]
 mod sharing;
 mod sockets;

@@ -72,6 +72,13 @@ fn a_node_reports_every_metric_and_promtool_finds_no_fault() -> Result<()> {
     daemon.skep(&["service", "create", "--name", "web", "-p", &publish, "web:1"])?.ok()?;
     wait_for("an answer", || http::get(published, "/"), |answer| answer.status == 200)?;
 
+    let rewound = || {
+        (0..3).try_for_each(|_| http::get(published, "/").map(drop))?;
+        let page = http::get(port, "/metrics")?.body;
+        Ok(value(&page, r#"skep_service_requests_rewound_total{service="web"}"#))
+    };
+    wait_for("a rewound instance", rewound, |count| *count > Some(0.0))?;
+
     let page = http::get_unix(&daemon.socket(), "/metrics")?;
     ensure!(page.header("content-type").is_some_and(|kind| kind.contains("version=0.0.4")));
     promtool(&["check", "metrics"], &page.body)?;

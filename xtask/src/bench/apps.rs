@@ -160,7 +160,8 @@ impl Bench {
             ("Rust without reads, reused", &plain, true, "1.1"),
             ("JavaScript (Hono), fresh", &peer::hono()?, false, "1.0"),
         ] {
-            let (own, peer, pool) = peer::rates(&self.binary, wasm, reuse, self.rounds)?;
+            let (own, peer, pool) =
+                peer::rates(&self.binary, wasm, (reuse, CONNECTIONS), self.rounds)?;
             ratio(&format!("{what} instances, against wasmtime"), &own, &peer, goal);
             row("", "", "", &format!("{version}, whose fastest pool {pool}"));
         }

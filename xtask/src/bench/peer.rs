@@ -76,11 +76,12 @@ pub(crate) fn run(parts: &[&str]) -> Result<()> {
     parts.iter().try_for_each(|part| match *part {
         "requests" => {
             for wasm in [guest("hello-http")?, plain()?, rust_app("axum", "app-axum.wasm")?] {
-                requests(&binary, &wasm, false, "at least 1.4")?;
-                requests(&binary, &wasm, true, "at least 1.1")?;
+                requests(&binary, &wasm, (false, CONNECTIONS), "1.3, and 2 with axum")?;
+                requests(&binary, &wasm, (true, CONNECTIONS), "0.9")?;
             }
+            requests(&binary, &plain()?, (true, 1), "0.9")?;
             // Its JavaScript engine handles one request per instance: reused, the peer fails.
-            requests(&binary, &hono()?, false, "at least 1.0")
+            requests(&binary, &hono()?, (false, CONNECTIONS), "at least 1.0")
         }
         "calls" => system_calls(&binary),
         "start" => first_start(&binary, &hono()?),
@@ -90,11 +91,11 @@ pub(crate) fn run(parts: &[&str]) -> Result<()> {
     })
 }
 
-fn requests(binary: &Path, wasm: &Path, reuse: bool, goal: &str) -> Result<()> {
-    let (own, peer, _) = rates(binary, wasm, reuse, ROUNDS)?;
-    let mode = if reuse { "reused" } else { "fresh" };
+fn requests(binary: &Path, wasm: &Path, load: (bool, usize), goal: &str) -> Result<()> {
+    let (own, peer, _) = rates(binary, wasm, load, ROUNDS)?;
+    let mode = if load.0 { "reused" } else { "default" };
     let name = wasm.file_stem().unwrap_or_default().display();
-    report(&format!("{name}, {mode}, requests/s"), &own, &peer, goal);
+    report(&format!("{name}, {mode}, {} clients", load.1), &own, &peer, goal);
     Ok(())
 }
 
@@ -102,7 +103,7 @@ fn requests(binary: &Path, wasm: &Path, reuse: bool, goal: &str) -> Result<()> {
 pub(super) fn rates(
     binary: &Path,
     wasm: &Path,
-    reuse: bool,
+    (reuse, connections): (bool, usize),
     rounds: usize,
 ) -> Result<(Vec<f64>, Vec<f64>, Pool)> {
     let mut daemon = start(binary)?;
@@ -112,7 +113,7 @@ pub(super) fn rates(
     let peers = pools.iter().map(|pool| Peer::start(wasm, reuse, *pool));
     let peers = peers.collect::<Result<Vec<_>>>()?;
     ports.extend(peers.iter().map(|peer| peer.port));
-    let rate = |index: usize| requests_per_second(ports[index], "/world", CONNECTIONS);
+    let rate = |index: usize| requests_per_second(ports[index], "/world", connections);
     let mut rates = in_turns(ports.len(), rounds, rate)?;
     let own = rates.remove(0);
     let best = rates.into_iter().zip(pools).max_by(|a, b| middle(&a.0).total_cmp(&middle(&b.0)));

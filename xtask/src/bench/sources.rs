@@ -69,21 +69,21 @@ const APPS: [App; 8] = [
         file: "app.py",
         peers: &["uvicorn"],
         workers: 1,
-        figures: &[(Rate, "0.45")],
+        figures: &[(Rate, "0.6")],
     },
     App {
         name: "hono",
         file: "index.ts",
         peers: &["workerd", "workerd-per-core"],
         workers: 1,
-        figures: &[(Memory, "at most 10"), (Rate, "0.4"), (Edit, "at most 500")],
+        figures: &[(Memory, "at most 10"), (Rate, "0.75"), (Edit, "at most 500")],
     },
     App {
         name: "express",
         file: "index.ts",
         peers: &["node"],
         workers: 1,
-        figures: &[(MemoryAgainstPeer, "at most 0.25")],
+        figures: &[(MemoryAgainstPeer, "at most 0.25"), (Rate, "0.2")],
     },
     App {
         name: "express-postgres",
@@ -104,7 +104,7 @@ const APPS: [App; 8] = [
         file: "index.html",
         peers: &["nginx"],
         workers: 1,
-        figures: &[(Rate, "0.8")],
+        figures: &[(Rate, "0.9")],
     },
 ];
 
