@@ -51,6 +51,7 @@ pub struct ConnectionThreads {
 
 /// A thread that can be lent.
 pub(crate) struct Lender {
+    pub(crate) runtime: Handle,
     /// How many threads of its runtime may be lent at once.
     pub(crate) threads_max: usize,
     /// The CPU time that it has lent in this round.
@@ -77,6 +78,7 @@ impl ConnectionThreads {
             // Only the threads that run tasks ever park.
             .on_thread_unpark(move || {
                 let new = || Lender {
+                    runtime: Handle::current(),
                     threads_max: cores,
                     lent: Arc::default(),
                     clock: (thread_cpu_time(), Instant::now()),

@@ -63,8 +63,6 @@ pub(crate) struct Pool {
     /// Signals to each thread that there is work.
     work: Vec<Condvar>,
     io: Handle,
-    /// The runtime whose threads are lent.
-    connections: OnceLock<Handle>,
 }
 
 #[derive(Default)]
@@ -74,8 +72,9 @@ struct State {
     dropping: Vec<Arc<Job>>,
     /// The number of idle threads, including those that were notified and have not woken yet.
     idle: usize,
-    /// The number of lent threads.
+    /// The number of lent threads, and their runtime. A node gets a new one when it joins a swarm.
     lent: usize,
+    connections: Option<Handle>,
     sleepers: Sleepers,
     /// When a waking job last preempted the running ones.
     preempted: Nanos,
@@ -105,7 +104,6 @@ impl Executor {
             state: Mutex::default(),
             work: (0..threads.max(1)).map(|_| Condvar::new()).collect(),
             io: io.handle().clone(),
-            connections: OnceLock::new(),
         });
         // Created before its threads, so that a failed spawn stops those that have started.
         let executor = Self { pool: pool.clone(), io: Some(io), threads: threads.max(1) };
@@ -358,8 +356,10 @@ impl Pool {
             return None;
         }
         state.lent += 1;
+        if state.connections.as_ref().is_none_or(|known| known.id() != lender.runtime.id()) {
+            state.connections = Some(lender.runtime.clone());
+        }
         drop(state);
-        self.connections.get_or_init(Handle::current);
         job.cpu.store(1, Ordering::Relaxed);
         let (polled, usage) = lender.measure(began, |clock| {
             POLL_BEGAN.set(Some(clock));
@@ -382,8 +382,10 @@ impl Pool {
     /// While a thread is lent, the other threads of its runtime may all sleep. One that wakes takes over
     /// its connections, and waits for new requests.
     fn relieve_lenders(&self) {
-        let is_lent = self.state.lock().lent > 0;
-        if let Some(connections) = self.connections.get().filter(|_| is_lent) {
+        let state = self.state.lock();
+        let connections = state.connections.clone().filter(|_| state.lent > 0);
+        drop(state);
+        if let Some(connections) = connections {
             connections.spawn(async {});
         }
     }

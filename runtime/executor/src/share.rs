@@ -220,11 +220,12 @@ impl<J> Shares<J> {
         Ok(self.urgency(id))
     }
 
-    /// Counts a new job as running without queueing it, if it would take no other group's turn. It must then
+    /// Counts a new job as running without queueing it, if it would overtake no other group, and no job that has begun. It must then
     /// be [charged](Self::charge).
     pub(crate) fn skip_queue(&mut self, id: GroupId, now: Nanos, has_idle_thread: bool) -> bool {
         let Some(group) = self.groups.get_mut(&id) else { return false };
-        let others_wait = self.ready.len() > usize::from(group.place == QueueState::Ready);
+        let others_wait =
+            group.resumed > 0 || self.ready.len() > usize::from(group.place == QueueState::Ready);
         let others_run = self.running > group.running;
         let is_parked = matches!(group.place, QueueState::Parked(_));
         if others_wait

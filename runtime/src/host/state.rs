@@ -99,7 +99,7 @@ impl State {
             is_in_call: _,
             files,
             descriptors,
-            memory: _,
+            memory,
             interpreter,
             #[cfg(feature = "wasi-0-3")]
             process,
@@ -107,6 +107,7 @@ impl State {
         drop(client.bodies.settle_on_drop());
         client.trace = Trace::default();
         *closed_handles = close_all(table, *closed_handles)?;
+        memory.set_handle_bytes(0)?;
         (*wasi, *tls, *interpreter) = (None, None, None);
         socket_owner.take();
         (*files, *descriptors) = (Files::of_task(task), Descriptors::default());

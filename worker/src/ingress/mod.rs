@@ -249,7 +249,7 @@ impl Publisher {
     /// Drains traffic to remote tasks, then aborts the rest. Called after the node's tasks have
     /// stopped and its ports are closed.
     pub(crate) async fn finish(self) {
-        let Entrance { requests, streams, cut, .. } = self.entrance;
+        let Entrance { requests, streams, cut, threads, .. } = self.entrance;
         let ends = [(requests, REQUESTS_END_MAX), (streams, STREAMS_END_MAX)];
         let ends = ends.map(|(connections, limit)| async move {
             connections.close();
@@ -258,6 +258,9 @@ impl Publisher {
         });
         futures_util::future::join_all(ends).await;
         cut.cancel();
+        drop(self.http_routes);
+        // Their end blocks.
+        let _ = tokio::task::spawn_blocking(move || drop(threads)).await;
     }
 
     /// Why clients cannot reach a task through this node; empty if they can.

@@ -236,6 +236,8 @@ fn a_job_skips_the_queue_only_if_it_takes_no_other_groups_turn() {
     assert_eq!(shares.pick(0), Pick::Run(own, 'a'));
     assert!(!shares.skip_queue(other, 0, false), "another group has all threads");
     assert!(shares.skip_queue(other, 0, true));
+    shares.push(own, 'b', 1).unwrap();
+    assert!(!shares.skip_queue(own, 0, true), "a job that has begun waits");
 
     let mut shares = Shares::<char>::default();
     let limited = shares.add(Share::new(NanoCpus(100_000_000), NanoCpus(0)));

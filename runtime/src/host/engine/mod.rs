@@ -67,6 +67,8 @@ const GUEST_MEMORY_PER_RESIDENT_SLOT: Bytes = Bytes::mib(256);
 /// part of the guest memory, up to a size at which their mappings still do not matter.
 const REWOUND_MEMORY_DIVISOR: u64 = 32;
 const REWOUND_MEMORY_MAX: Bytes = Bytes::mib(256);
+/// The same in a process with a smaller pool. That of a tenant is killed at 64 MiB above its quota.
+const SMALL_REWOUND_MEMORY_MAX: Bytes = Bytes::mib(16);
 
 /// The threads and memory that a runtime gives to its guests.
 #[derive(Clone, Copy)]
@@ -115,7 +117,8 @@ impl Host {
 
 impl Engines {
     pub(crate) fn new(resources: GuestResources) -> Self {
-        let rewound = REWOUND_MEMORY_MAX.0.min(resources.guest_memory.0 / REWOUND_MEMORY_DIVISOR);
+        let most = if pool_divisor() > 1 { SMALL_REWOUND_MEMORY_MAX } else { REWOUND_MEMORY_MAX };
+        let rewound = most.0.min(resources.guest_memory.0 / REWOUND_MEMORY_DIVISOR);
         Self {
             rewound_kib: Arc::new(Semaphore::new((rewound >> 10) as usize)),
             executor: OnceLock::new(),

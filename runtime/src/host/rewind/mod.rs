@@ -46,7 +46,7 @@ impl Rewinder {
         while let Some(reset) = instance.get_func(&mut *store, rewind_export(memories.len() as u32))
         {
             let Ok(reset): Result<Reset> = reset.typed(&*store) else { return Ok(None) };
-            let (memory,) = reset.call_async(&mut *store, (true,)).await?;
+            let memory = call(store, reset, true).await?;
             let Some(pages) = Pages::save(memory.bytes(store), pagemap)? else { return Ok(None) };
             memories.push((reset, pages));
         }
@@ -58,7 +58,7 @@ impl Rewinder {
         ensure!(store.state().memory.refusal().is_none(), "it has reached a memory limit");
         store.state_mut().renew()?;
         for (reset, pages) in &mut self.0 {
-            let (memory,) = reset.call_async(&mut *store, (false,)).await?;
+            let memory = call(store, *reset, false).await?;
             pages.restore(memory.bytes(store))?;
         }
         Ok(())
@@ -69,8 +69,22 @@ impl Rewinder {
         self.0.iter().map(|(_, pages)| pages.slack() as u64).sum()
     }
 
+    /// The size of the copies that it keeps.
+    pub(crate) fn copies(&self) -> u64 {
+        self.0.iter().map(|(_, pages)| pages.copies() as u64).sum()
+    }
+
     /// The most that its memories keep resident while it is idle.
     pub(crate) fn resident(&self) -> u64 {
         self.0.iter().map(|(_, pages)| pages.resident() as u64).sum()
     }
+}
+
+async fn call(store: &mut Store<StoreData>, reset: Reset, saves: bool) -> Result<Memory> {
+    // Wasmtime counts the whole memory as data that the call copies.
+    let fuel = store.hostcall_fuel();
+    store.set_hostcall_fuel(usize::MAX);
+    let result = reset.call_async(&mut *store, (saves,)).await;
+    store.set_hostcall_fuel(fuel);
+    result.map(|(memory,)| memory)
 }

@@ -110,10 +110,14 @@ impl Pages {
         self.len - self.saved_len
     }
 
-    /// At most this much of the memory and of its originals is resident.
+    /// At most this much is kept in originals.
+    pub(super) fn copies(&self) -> usize {
+        self.originals.len() * page_size()
+    }
+
+    /// At most this much of the memory is resident.
     pub(super) fn resident(&self) -> usize {
-        let private: usize = self.private.iter().map(Range::len).sum();
-        private + 2 * self.originals.len() * page_size()
+        self.private.iter().map(Range::len).sum::<usize>().max(self.copies())
     }
 }
 

@@ -263,6 +263,18 @@ async fn an_instance_whose_start_function_calls_the_host_is_not_saved() {
     }
 }
 
+#[tokio::test]
+async fn a_memory_larger_than_a_call_may_copy_is_rewound() {
+    let text = "(component (core module $m (memory 3)) (core instance (instantiate $m)))";
+    let linked = link(&prepare(&wat::parse_str(text).unwrap()).unwrap());
+    let mut store = store(linked.engine(), &task());
+    store.set_hostcall_fuel(1000);
+    let instance = linked.instantiate_async(&mut store).await.unwrap();
+    let saved = Rewinder::save(&mut store, instance, Pagemap::get()).await.unwrap();
+    saved.unwrap().rewind(&mut store).await.unwrap();
+    assert_eq!(store.hostcall_fuel(), 1000);
+}
+
 #[test]
 fn a_component_with_state_that_cannot_be_restored_is_not_prepared() {
     let module = |fields: &str| {

@@ -41,6 +41,23 @@ pub(crate) struct MemoryMeter {
 #[derive(Clone, Copy)]
 pub(crate) struct Refund([u64; 4]);
 
+impl Refund {
+    /// What counts against the task's limit.
+    pub(crate) fn size(self) -> u64 {
+        self.0[0] + self.0[1]
+    }
+
+    /// What counts against the node's.
+    pub(crate) fn total(self) -> u64 {
+        self.0.iter().sum()
+    }
+
+    pub(crate) fn with_overhead(mut self, size: u64) -> Self {
+        self.0[2] = size;
+        self
+    }
+}
+
 impl MemoryMeter {
     pub(crate) fn new(budget: Arc<MemoryBudget>) -> Self {
         let mut guest = budget.empty_charge(Scope::Task);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use http::Request;
 use skep_executor::defer;
 use skep_host_calls::{Exchange, call_handler, instantiate_handler};
+use skep_runtime_base::Refusal;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use wasmtime::component::{ResourceTable, TypedFunc};
 use wasmtime::{Engine, Store};
@@ -259,19 +260,27 @@ impl Instance {
         self.rewinder.is_some() && self.served < REWINDS_MAX
     }
 
-    /// Rewinds it after a successful request, and returns its resident memory. With `None`, it must be dropped.
-    pub(super) async fn rewind(&mut self) -> Option<u64> {
+    /// Rewinds it after a successful request, and refunds its memory. Also returns how much stays
+    /// resident. With `None`, it must be dropped.
+    pub(super) async fn rewind(&mut self, overhead: u64) -> Option<(Refund, u64)> {
         let rewinder = self.rewinder.as_mut()?;
-        rewinder.rewind(&mut self.store).await.ok().map(|()| rewinder.resident())
+        rewinder.rewind(&mut self.store).await.ok()?;
+        let (overhead, resident) = (overhead + rewinder.copies(), rewinder.resident());
+        Some((self.release_memory().with_overhead(overhead), overhead + resident))
     }
 
-    /// Charges a rewound instance to its task again, unless a new one would leave the task more room.
+    /// Charges a rewound instance to its task again, unless a new one would leave more room.
     pub(super) fn resume(mut self, refund: Refund) -> Option<Self> {
         let (slack, state) = (self.rewinder.as_ref()?.slack(), self.store.state_mut());
-        state.memory.recharge(refund).ok()?;
-        let (size, memory) = (state.memory.size(), &state.task().memory);
-        let fits = slack == 0 || may_keep_slack(slack, size, memory.used().0, memory.limit().0);
-        fits.then_some(self)
+        let (size, memory) = (refund.size(), &state.task().memory);
+        // It must not evict another task.
+        let fits = match memory.free() {
+            (free, Refusal::Task(_)) => size <= free,
+            (free, _) => refund.total() <= free,
+        };
+        let is_small =
+            slack == 0 || may_keep_slack(slack, size, memory.used().0 + size, memory.limit().0);
+        (fits && is_small && state.memory.recharge(refund).is_ok()).then_some(self)
     }
 
     /// The reason for the log, if [`Self::serve`] has failed with this outcome.

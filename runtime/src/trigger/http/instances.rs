@@ -146,12 +146,13 @@ impl Instances {
 
     /// Rewinds an instance after a successful request, and keeps it for the next.
     pub(super) async fn rewind(&self, index: usize, target: &Target, mut instance: Instance) {
-        let Some(resident) = instance.rewind().await else { return };
+        let Some((refund, resident)) = instance.rewind(target.instance_overhead).await else {
+            return;
+        };
         if instance.served() == WORTHWHILE_REQUESTS {
             target.rewinding.iter().for_each(|rewinding| rewinding.note_success());
         }
-        let kib = u32::try_from((resident + target.instance_overhead) >> 10).unwrap_or(u32::MAX);
-        let refund = instance.release_memory();
+        let kib = u32::try_from(resident >> 10).unwrap_or(u32::MAX);
         self.rewound.keep_in(kib, (index, instance, refund));
     }
 
