@@ -90,7 +90,7 @@ mod tests {
         assert_eq!(due(&mut attempts, 10, 5), "xx.x...x..");
         attempts.forget_failures();
         assert_eq!(due(&mut attempts, 3, 5), "xx.");
-        assert_eq!(due(&mut attempts, 10_000, 5).matches('x').count(), 18);
+        assert_eq!(due(&mut attempts, 10_000, 5).matches('x').count(), 17);
         assert_eq!(due(&mut attempts, 3, 7), ".xx");
     }
 
