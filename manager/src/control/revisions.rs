@@ -76,7 +76,8 @@ impl Inner {
     }
 
     async fn list_revisions(&self, stack: &str) -> pb::ListRevisionsResponse {
-        let view = self.view();
+        let whole = self.group.reader().view();
+        let view = self.stack.as_deref().map_or_else(|| whole.clone(), |own| whole.of_stack(own));
         let history = History::of(&view, stack, &pruned_in(&view));
         let (entries, setbacks) = (Vec::from_iter(history.entries()), history.setbacks());
         let mut response = pb::ListRevisionsResponse::default();
@@ -86,7 +87,7 @@ impl Inner {
             let number = index as u32 + 1;
             row.has_failed = setbacks.failed.contains(&number);
             row.is_rolled_back = setbacks.rolled_back.contains(&number);
-            if let Err(error) = self.try_rollback(stack, &entry.id).await {
+            if let Err(error) = self.try_rollback(&whole, stack, &history, &entry.id).await {
                 row.refusal = error.message;
             }
             response.revisions.push(row);
@@ -201,11 +202,24 @@ impl Inner {
         Ok(found.warnings)
     }
 
-    /// Runs those checks of a rollback that need no registry.
-    async fn try_rollback(&self, stack: &str, id: &str) -> Result<()> {
-        let mut draft =
-            |view: &View, ids: &mut IdGen| self.draft_rollback(view, stack, id, Prune::Keep, ids);
-        let plan = self.plan(&Found::default(), WriteKind::Services, &mut draft)?;
+    /// Runs those checks of a rollback that need no registry. `history` is the caller's in `whole`.
+    async fn try_rollback(
+        &self,
+        whole: &View,
+        stack: &str,
+        history: &History<'_>,
+        id: &str,
+    ) -> Result<()> {
+        let mut draft = |view: &View, ids: &mut IdGen| -> Result<Plan> {
+            match self.stack {
+                None => self.draft_return(stack, history, id, Prune::Keep, ids),
+                // A stack's credential is admitted against two views, each with its own history.
+                Some(_) => self.draft_rollback(view, stack, id, Prune::Keep, ids),
+            }
+        };
+        let plan = self.with_admission(whole, &Found::default(), |it| {
+            it.validate(whole, WriteKind::Services, &mut self.ids.lock(), &mut draft)
+        })?;
         self.expect_loaded_images(&plan.changes).await
     }
 
@@ -242,13 +256,26 @@ impl Inner {
         ids: &mut IdGen,
     ) -> Result<Plan> {
         let history = History::of(view, stack, &pruned_in(view));
+        let mut plan = self.draft_return(stack, &history, id, prune, ids)?;
+        if plan.changes.is_empty() && self.stack.is_none() {
+            let origin = (self.by.name.as_str(), &self.provenance, self.group.reader().clock.now());
+            plan.changes = history.record_reset(id, origin);
+        }
+        Ok(plan)
+    }
+
+    /// The part of a rollback that changes services.
+    fn draft_return(
+        &self,
+        stack: &str,
+        history: &History<'_>,
+        id: &str,
+        prune: Prune,
+        ids: &mut IdGen,
+    ) -> Result<Plan> {
         let (mut changes, actions, warnings) =
             history.admit_rollback(history.find(id)?, prune, ids)?;
         pruned::record(&self.view(), stack, &mut changes);
-        if changes.is_empty() && self.stack.is_none() {
-            let origin = (self.by.name.as_str(), &self.provenance, self.group.reader().clock.now());
-            changes = history.record_reset(id, origin);
-        }
         Ok(Plan { actions, warnings, ..Plan::from(changes) })
     }
 

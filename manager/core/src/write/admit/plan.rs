@@ -147,11 +147,28 @@ impl Admission<'_> {
     }
 
     /// Admits a write against the whole swarm's `view`.
+    pub fn plan(
+        &self,
+        view: &View,
+        kind: WriteKind<'_>,
+        ids: &mut IdGen,
+        draft: &mut dyn FnMut(&View, &mut IdGen) -> Result<Plan>,
+    ) -> Result<Plan> {
+        let mut plan = self.validate(view, kind, ids, draft)?;
+        if !plan.changes.is_empty() {
+            plan.losses = self.losses(view, kind, &plan.changes);
+            self.record(view, ids, &mut plan.changes);
+        }
+        Ok(plan)
+    }
+
+    /// The steps of [`Self::plan`] that can refuse. The result has no losses and no records, so it
+    /// must not be committed.
     ///
     /// A request with a stack-scoped credential is drafted twice: against the stack's view, so that other
     /// stacks' objects are not found by any name, and against the whole store, where ports and names may
     /// conflict.
-    pub fn plan(
+    pub fn validate(
         &self,
         view: &View,
         kind: WriteKind<'_>,
@@ -182,8 +199,6 @@ impl Admission<'_> {
         }
         if !plan.changes.is_empty() {
             self.check(view, &mut plan.changes)?;
-            plan.losses = self.losses(view, kind, &plan.changes);
-            self.record(view, ids, &mut plan.changes);
         }
         Ok(plan)
     }

@@ -49,9 +49,11 @@ impl RevisionSpec {
         hash(&(spec, &self.spec.options().routes))
     }
 
-    /// Whether the digests are equal. Most specs differ in their tasks, which is cheaper to see.
+    /// Whether the digests are equal. Most specs are identical or differ in their tasks, which is
+    /// cheaper to see.
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        self.spec.task == other.spec.task && self.digest() == other.digest()
+        self.spec == other.spec
+            || (self.spec.task == other.spec.task && self.digest() == other.digest())
     }
 
     /// Whether `service` has this spec now.

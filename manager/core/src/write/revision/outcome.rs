@@ -64,9 +64,21 @@ impl History<'_> {
     /// What a rollback can change: the digest of each service, except migrations. An ID does not
     /// tell, because 0.5.0 gave each replica count another.
     pub(super) fn code<'e>(&self, entry: &'e StackRevision) -> BTreeMap<&'e str, String> {
-        let digests = entry.services.iter().filter_map(|(name, key)| match self.content(key) {
-            Some(content) if content.spec.options().runs_before_update => None,
-            content => Some((&**name, content.map_or_else(|| key.clone(), |it| it.digest()))),
+        self.code_with(entry, &mut BTreeMap::new())
+    }
+
+    /// The same with the digests that are `known` by their keys. Entries share most of their specs.
+    fn code_with<'e>(
+        &self,
+        entry: &'e StackRevision,
+        known: &mut BTreeMap<&'e str, Option<String>>,
+    ) -> BTreeMap<&'e str, String> {
+        let digests = entry.services.iter().filter_map(|(name, key)| {
+            let digest = known.entry(key.as_str()).or_insert_with(|| match self.content(key) {
+                Some(content) if content.spec.options().runs_before_update => None,
+                content => Some(content.map_or_else(|| key.clone(), |it| it.digest())),
+            });
+            Some((name.as_str(), digest.clone()?))
         });
         digests.collect_map()
     }
@@ -109,8 +121,9 @@ impl History<'_> {
     /// The numbers of the entries without a setback, one for each code, newest first.
     pub(super) fn working(&self) -> Vec<u64> {
         let mut found: Vec<(u64, BTreeMap<&str, String>)> = Vec::new();
+        let mut known = BTreeMap::new();
         for (number, entry) in self.entries.iter().rev().filter(|it| it.1.setback().is_none()) {
-            let code = self.code(entry);
+            let code = self.code_with(entry, &mut known);
             match found.iter_mut().find(|(_, other)| *other == code) {
                 // The deploy has the commit and the message.
                 Some((later, _)) if self.entries[later].is_automatic_rollback => *later = *number,

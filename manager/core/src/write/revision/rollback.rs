@@ -11,12 +11,13 @@
 //!
 //! A tenant's history outlasts `stack rm`, which removes the default network. A rollback creates it again.
 
-use std::collections::BTreeSet;
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 
 use skep_api::{
-    Error, ErrorKind, IdGen, Mode, NetworkSpec, Reference, RestartCondition, Result, STACK_LABEL,
-    ServiceSpec, excerpt,
+    CollectMap, Error, ErrorKind, IdGen, Mode, NetworkSpec, Reference, RestartCondition, Result,
+    STACK_LABEL, ServiceSpec, excerpt,
 };
 
 use super::{History, members};
@@ -62,8 +63,10 @@ impl History<'_> {
         let (view, stack) = (self.view, self.stack);
         let (mut steps, mut restored, mut notes) = (Vec::new(), Vec::new(), Vec::new());
         let newest = self.entries().next();
+        let by_name: BTreeMap<&str, _> =
+            members(view, stack).map(|it| (it.spec.name.as_str(), it)).collect_map();
         for (name, digest) in &revision.services {
-            let mut current = members(view, stack).find(|it| it.spec.name == *name);
+            let mut current = by_name.get(name.as_str()).copied();
             // Even an unchanged one has run again for each later revision.
             if current.is_some_and(|service| service.spec.options().runs_before_update) {
                 let has_run = newest.is_some_and(|newest| newest.id != revision.id);
@@ -88,7 +91,7 @@ impl History<'_> {
             steps.extend(unlike.map(|service| Step::Remove(service.id)));
             restored.push(content.restored(view, stack, current));
         }
-        let renamed = self.renamed_since(revision);
+        let renamed = LazyCell::new(|| self.renamed_since(revision));
         for added in members(view, stack) {
             let name = &added.spec.name;
             if revision.services.contains_key(name) {

@@ -399,3 +399,24 @@ fn the_stored_form_and_the_id_of_a_revision_are_stable() {
         serde_json::from_str(golden).unwrap();
     assert_eq!((Some(&read.0.1), Some(&read.1.1)), (revision.map(|it| it.1), spec.map(|it| it.1)));
 }
+
+#[test]
+fn validating_a_rollback_gives_the_services_of_its_plan_and_no_revision() {
+    let mut swarm = swarm();
+    deploy(&mut swarm, &["web image=web:1", "db image=db:1"]);
+    deploy(&mut swarm, &["web image=web:2", "db image=db:1"]);
+    let view = swarm.view();
+    let history = history(&view);
+    let mut draft = |_: &View, ids: &mut skep_api::IdGen| -> skep_api::Result<crate::Plan> {
+        Ok(history.admit_rollback(history.find("2")?, Prune::Keep, ids)?.0.into())
+    };
+    let (admission, kind) = (crate::Admission::unrestricted(), crate::WriteKind::Services);
+    let validated = admission.validate(&view, kind, &mut swarm.ids, &mut draft).unwrap();
+    let planned = admission.plan(&view, kind, &mut swarm.ids, &mut draft).unwrap();
+    for (plan, has_revision) in [(validated, false), (planned, true)] {
+        let written = plan.changes.iter().filter_map(Change::written_service);
+        let images = Vec::from_iter(written.map(|it| it.spec.task.component.image.as_str()));
+        assert_eq!(images, ["web:1"]);
+        assert_eq!(plan.changes.iter().any(is_recording), has_revision);
+    }
+}
