@@ -1,6 +1,6 @@
 //! `POST /auth`: verifies registry credentials before a client stores them.
 
-use axum::extract::State;
+use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use base64::Engine as _;
@@ -35,7 +35,7 @@ struct Known {
 
 /// `POST /auth`
 pub(crate) async fn check(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Input(login): Input<Login>,
 ) -> Result<impl IntoResponse, Failure> {
     let header = serde_json::to_vec(&login).map_err(|error| Failure::invalid(error.to_string()))?;

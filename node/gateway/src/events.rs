@@ -1,6 +1,6 @@
 //! `GET /events`: a line of JSON for each, for as long as the client listens.
 
-use axum::extract::State;
+use axum::Extension;
 use axum::response::Response;
 use futures_util::stream::{self, Stream, StreamExt};
 use serde::Serialize;
@@ -16,7 +16,10 @@ use crate::source::Source;
 use crate::stream::{body, line};
 
 /// `GET /events`
-pub(crate) async fn watch(State(api): State<Api>, params: Params) -> Result<Response, Failure> {
+pub(crate) async fn watch(
+    Extension(api): Extension<Api>,
+    params: Params,
+) -> Result<Response, Failure> {
     let (since_ns, until_ns) = (moment(&params, "since")?, moment(&params, "until")?);
     if let (Some(since), Some(until)) = (since_ns, until_ns)
         && since > until

@@ -39,9 +39,11 @@ mod usage;
 mod version;
 mod volume;
 
-use axum::Router;
+use std::sync::LazyLock;
+
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{get, post};
+use axum::{Extension, Router};
 use tonic::transport::Channel;
 
 use crate::api::Api;
@@ -50,7 +52,14 @@ use crate::object::Kind;
 
 /// Docker's API over the services behind `channel`.
 pub fn router(channel: Channel) -> Router {
-    let routes = Router::new()
+    // Each connection has its own channel, but shares the routes, which take 160 kB.
+    static ROUTES: LazyLock<Router> = LazyLock::new(routes);
+    version::negotiated(Router::clone(&ROUTES)).layer(Extension(Api::new(channel)))
+}
+
+/// Their handlers take the request's [`Api`] from its extensions.
+fn routes() -> Router {
+    Router::new()
         .route("/_ping", get(ping::ping))
         .route("/version", get(system::version))
         .route("/info", get(system::info))
@@ -80,11 +89,10 @@ pub fn router(channel: Channel) -> Router {
         .method_not_allowed_fallback(unsupported::answer)
         // Each body has its own limit: a component is larger than any spec.
         .layer(DefaultBodyLimit::disable())
-        .with_state(Api::new(channel));
-    version::negotiated(routes)
+        .with_state(())
 }
 
-fn services() -> Router<Api> {
+fn services() -> Router {
     Router::new()
         .route("/services", get(service::list))
         .route("/services/create", post(service::create))
@@ -97,12 +105,12 @@ fn services() -> Router<Api> {
 }
 
 /// Routes for secrets or configs, which differ only in their content.
-fn files(path: &str, kind: Kind) -> Router<Api> {
-    let list = move |state, params| object::list(kind, state, params);
-    let inspect = move |state, id| object::inspect(kind, state, id);
-    let remove = move |state, id| object::remove(kind, state, id);
-    let create = move |state, input| object::create(kind, state, input);
-    let update = move |state, id, params, input| object::update(kind, state, id, params, input);
+fn files(path: &str, kind: Kind) -> Router {
+    let list = move |api, params| object::list(kind, api, params);
+    let inspect = move |api, id| object::inspect(kind, api, id);
+    let remove = move |api, id| object::remove(kind, api, id);
+    let create = move |api, input| object::create(kind, api, input);
+    let update = move |api, id, params, input| object::update(kind, api, id, params, input);
     Router::new()
         .route(path, get(list))
         .route(&format!("{path}/create"), post(create))
@@ -110,7 +118,7 @@ fn files(path: &str, kind: Kind) -> Router<Api> {
         .route(&format!("{path}/{{id}}/update"), post(update))
 }
 
-fn networks_and_volumes() -> Router<Api> {
+fn networks_and_volumes() -> Router {
     Router::new()
         .route("/networks", get(network::list))
         .route("/networks/create", post(network::create))
@@ -122,7 +130,7 @@ fn networks_and_volumes() -> Router<Api> {
         .route("/volumes/{name}", get(volume::inspect).delete(volume::remove))
 }
 
-fn images() -> Router<Api> {
+fn images() -> Router {
     Router::new()
         .route("/images/json", get(image::list))
         .route("/images/create", post(image::pull))
@@ -133,7 +141,7 @@ fn images() -> Router<Api> {
         .route("/distribution/{*path}", get(image::distribution))
 }
 
-fn containers() -> Router<Api> {
+fn containers() -> Router {
     Router::new()
         .route("/containers/json", get(container::list))
         .route("/containers/create", post(container::create))

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::body::Body;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use futures_util::future::{self, Either, FutureExt};
@@ -31,7 +31,7 @@ const LAST_LINES_WAIT: Duration = Duration::from_secs(2);
 
 /// `GET /services/{id}/logs`
 pub(crate) async fn of_service(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Extension(asked): Extension<RequestedVersion>,
     Path(name): Path<String>,
     params: Params,
@@ -47,7 +47,7 @@ pub(crate) async fn of_service(
 
 /// `GET /tasks/{id}/logs`
 pub(crate) async fn of_task(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Extension(asked): Extension<RequestedVersion>,
     Path(name): Path<String>,
     params: Params,
@@ -60,7 +60,7 @@ pub(crate) async fn of_task(
 
 /// `GET /containers/{id}/logs`
 pub(crate) async fn of_container(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Extension(asked): Extension<RequestedVersion>,
     Path(name): Path<String>,
     params: Params,

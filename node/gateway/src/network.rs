@@ -6,7 +6,8 @@ mod verbose;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-use axum::extract::{Path, State};
+use axum::Extension;
+use axum::extract::Path;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use serde::{Deserialize, Serialize};
@@ -27,7 +28,7 @@ const INGRESS: &str = "ingress";
 
 /// `GET /networks`. Names match by substring here, unlike those of the swarm's other objects.
 pub(crate) async fn list(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     params: Params,
 ) -> Result<impl IntoResponse, Failure> {
     const KNOWN: [&str; 7] = ["id", "name", "label", "driver", "scope", "type", "dangling"];
@@ -68,7 +69,7 @@ pub(crate) async fn list(
 
 /// `GET /networks/{id}`
 pub(crate) async fn inspect(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
     params: Params,
 ) -> Result<impl IntoResponse, Failure> {
@@ -83,7 +84,7 @@ pub(crate) async fn inspect(
 
 /// `POST /networks/create`
 pub(crate) async fn create(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     headers: HeaderMap,
     Input(mut given): Input<Given>,
 ) -> Result<impl IntoResponse, Failure> {
@@ -115,7 +116,7 @@ pub(crate) async fn create(
 
 /// `DELETE /networks/{id}`
 pub(crate) async fn remove(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, Failure> {
     api.control().remove_network(pb::RemoveNetworkRequest { name, is_prune: false }).await?;
@@ -124,7 +125,7 @@ pub(crate) async fn remove(
 
 /// `POST /networks/prune`: removes the user-created networks that have no dependent.
 pub(crate) async fn prune(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     params: Params,
 ) -> Result<impl IntoResponse, Failure> {
     let mut filters = Filters::read(&params, &["label", "label!", "until"])?;

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::Extension;
+use axum::extract::Path;
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use skep_api::{Availability, CollectMap, NodeRole, Skew};
@@ -19,7 +20,7 @@ use crate::tls::{Root, TlsInfo};
 
 /// `GET /nodes`
 pub(crate) async fn list(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     params: Params,
 ) -> Result<impl IntoResponse, Failure> {
     const KNOWN: [&str; 6] = ["id", "name", "label", "node.label", "role", "membership"];
@@ -37,7 +38,7 @@ pub(crate) async fn list(
 
 /// `GET /nodes/{id}`
 pub(crate) async fn inspect(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
 ) -> Result<impl IntoResponse, Failure> {
     let node = api.control().get_node(pb::ByName { name }).await?.into_inner();
@@ -55,7 +56,7 @@ pub(crate) async fn inspect(
 
 /// `POST /nodes/{id}/update`: replaces its spec.
 pub(crate) async fn update(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(id): Path<String>,
     params: Params,
     Replacement(given): Replacement<Given>,
@@ -67,7 +68,7 @@ pub(crate) async fn update(
 
 /// `DELETE /nodes/{id}`
 pub(crate) async fn remove(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(id): Path<String>,
     params: Params,
 ) -> Result<Response, Failure> {

@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Path, State};
+use axum::Extension;
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use base64::Engine;
@@ -38,7 +39,7 @@ impl Kind {
 /// `GET /secrets`, `GET /configs`
 pub(crate) async fn list(
     kind: Kind,
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     params: Params,
 ) -> Result<impl IntoResponse, Failure> {
     let mut filters = Filters::read(&params, &["id", "name", "names", "label"])?;
@@ -61,7 +62,7 @@ pub(crate) async fn list(
 /// `GET /secrets/{id}`, `GET /configs/{id}`
 pub(crate) async fn inspect(
     kind: Kind,
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
 ) -> Result<impl IntoResponse, Failure> {
     let (mut control, request) = (api.control(), pb::ByName { name: name.clone() });
@@ -79,7 +80,7 @@ pub(crate) async fn inspect(
 /// `POST /secrets/create`, `POST /configs/create`
 pub(crate) async fn create(
     kind: Kind,
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Input(given): Input<Given>,
 ) -> Result<impl IntoResponse, Failure> {
     let (mut control, read) = (api.control(), given.read(kind)?);
@@ -93,7 +94,7 @@ pub(crate) async fn create(
 /// `POST /secrets/{id}/update`, `POST /configs/{id}/update`: labels alone.
 pub(crate) async fn update(
     kind: Kind,
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(id): Path<String>,
     params: Params,
     Replacement(given): Replacement<Given>,
@@ -116,7 +117,7 @@ pub(crate) async fn update(
 /// `DELETE /secrets/{id}`, `DELETE /configs/{id}`
 pub(crate) async fn remove(
     kind: Kind,
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, Failure> {
     let (mut control, name) = (api.control(), pb::ByName { name });

@@ -1,6 +1,6 @@
 //! A client's first request: the daemon's identity and swarm state.
 
-use axum::extract::State;
+use axum::Extension;
 use axum::http::{HeaderName, header};
 use axum::response::IntoResponse;
 use skep_wire::pb::InfoResponse;
@@ -11,7 +11,7 @@ const SWARM: HeaderName = HeaderName::from_static("swarm");
 const BUILDER: HeaderName = HeaderName::from_static("builder-version");
 
 /// `GET /_ping` and `HEAD /_ping`.
-pub(crate) async fn ping(State(api): State<Api>) -> impl IntoResponse {
+pub(crate) async fn ping(Extension(api): Extension<Api>) -> impl IntoResponse {
     let swarm = match api.info().await {
         Ok(info) => swarm(&info),
         Err(_) => "error".to_owned(),

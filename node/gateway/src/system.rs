@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use axum::extract::{Path, State};
+use axum::Extension;
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use serde::Serialize;
@@ -17,12 +18,12 @@ use crate::swarm::{self, SwarmInfo};
 use crate::version::{API_VERSION, API_VERSION_MIN};
 
 /// `GET /version`
-pub(crate) async fn version(State(api): State<Api>) -> Result<impl IntoResponse, Failure> {
+pub(crate) async fn version(Extension(api): Extension<Api>) -> Result<impl IntoResponse, Failure> {
     Ok(Json(Version::from(api.info().await?)))
 }
 
 /// `GET /info`
-pub(crate) async fn info(State(api): State<Api>) -> Result<impl IntoResponse, Failure> {
+pub(crate) async fn info(Extension(api): Extension<Api>) -> Result<impl IntoResponse, Failure> {
     let info = api.info().await?;
     let swarm = swarm::info(&api, &info).await;
     Ok(Json(Info::new(info, swarm, now())))

@@ -1,6 +1,7 @@
 //! Tasks in Docker's JSON.
 
-use axum::extract::{Path, State};
+use axum::Extension;
+use axum::extract::Path;
 use axum::response::IntoResponse;
 use serde::Serialize;
 use skep_api::{Mode, NodeState, PublishMode, STACK_LABEL, TaskState};
@@ -17,7 +18,7 @@ use crate::service::{Defaults, Port, TaskSpec};
 
 /// `GET /tasks`
 pub(crate) async fn list(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     params: Params,
 ) -> Result<impl IntoResponse, Failure> {
     const KNOWN: [&str; 8] =
@@ -52,7 +53,7 @@ pub(crate) async fn list(
 
 /// `GET /tasks/{id}`
 pub(crate) async fn inspect(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
 ) -> Result<impl IntoResponse, Failure> {
     let (task, spec) = row(api.control().get_task(pb::ByName { name }).await?.into_inner())?;

@@ -1,6 +1,6 @@
 //! The node's disk usage, and pruning.
 
-use axum::extract::State;
+use axum::Extension;
 use axum::response::IntoResponse;
 use serde::Serialize;
 use skep_api::ImageInfo;
@@ -13,7 +13,7 @@ use crate::json::Json;
 use crate::volume::Volume;
 
 /// `GET /system/df`
-pub(crate) async fn disk(State(api): State<Api>) -> Result<impl IntoResponse, Failure> {
+pub(crate) async fn disk(Extension(api): Extension<Api>) -> Result<impl IntoResponse, Failure> {
     let usage = api.node().disk_usage(pb::DiskUsageRequest {}).await?.into_inner();
     let mut images = Vec::new();
     for pb::ImageUsage { image, services } in usage.images {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::Extension;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
 /// `GET /volumes`
 pub(crate) async fn list(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     params: Params,
 ) -> Result<impl IntoResponse, Failure> {
     let mut filters = Filters::read(&params, &["name", "label", "driver", "dangling"])?;
@@ -49,7 +49,7 @@ pub(crate) async fn list(
 
 /// `GET /volumes/{name}`
 pub(crate) async fn inspect(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
 ) -> Result<impl IntoResponse, Failure> {
     let request = pb::VolumeByName { name: name.clone(), force: false };
@@ -66,7 +66,7 @@ async fn earlier_copies(api: &Api) -> Vec<pb::EarlierCopy> {
 
 /// `POST /volumes/create`. Services create their named volumes automatically.
 pub(crate) async fn create(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Input(given): Input<Given>,
 ) -> Result<impl IntoResponse, Failure> {
     let unsupported = |field: &str, instead: &str| {
@@ -88,7 +88,7 @@ pub(crate) async fn create(
 
 /// `DELETE /volumes/{name}`
 pub(crate) async fn remove(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
     params: Params,
 ) -> Result<StatusCode, Failure> {
@@ -104,7 +104,7 @@ pub(crate) async fn remove(
 
 /// `POST /volumes/prune`
 pub(crate) async fn prune(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Extension(version): Extension<RequestedVersion>,
     params: Params,
 ) -> Result<impl IntoResponse, Failure> {

@@ -3,8 +3,9 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::Body;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use base64::Engine;
@@ -34,7 +35,7 @@ const LINGER_MAX: Duration = Duration::from_secs(5);
 
 /// `HEAD /containers/{id}/archive`
 pub(crate) async fn head(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
     params: Params,
 ) -> Result<impl IntoResponse, Failure> {
@@ -43,7 +44,7 @@ pub(crate) async fn head(
 
 /// `GET /containers/{id}/archive`
 pub(crate) async fn get(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
     params: Params,
 ) -> Result<impl IntoResponse, Failure> {
@@ -69,7 +70,7 @@ pub(crate) async fn get(
 
 /// `PUT /containers/{id}/archive`
 pub(crate) async fn put(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
     params: Params,
     mut body: Body,

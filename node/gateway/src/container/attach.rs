@@ -8,7 +8,7 @@ use std::pin::pin;
 
 use axum::Extension;
 use axum::body::Body;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use futures_util::{TryStreamExt, future};
@@ -37,7 +37,7 @@ struct Attached {
 }
 
 pub(crate) async fn attach(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Extension(version): Extension<RequestedVersion>,
     Path(name): Path<String>,
     params: Params,
@@ -84,7 +84,7 @@ pub(crate) async fn attach(
 
 /// `POST /containers/{id}/resize`: changes nothing, because WASI cannot tell a task the size.
 pub(crate) async fn resize(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, Failure> {
     find(&api, &name).await.map(|_| StatusCode::OK)

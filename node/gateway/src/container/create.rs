@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use axum::extract::State;
+use axum::Extension;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use serde::Deserialize;
@@ -61,7 +61,7 @@ struct Restart {
 }
 
 pub(crate) async fn create(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     params: Params,
     headers: HeaderMap,
     Input(body): Input<Value>,

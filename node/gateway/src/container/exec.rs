@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 use axum::Extension;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use parking_lot::Mutex;
@@ -75,7 +75,7 @@ struct Started(String, Phase);
 
 /// `POST /containers/{id}/exec`
 pub(crate) async fn create(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
     Input(config): Input<Config>,
 ) -> Result<impl IntoResponse, Failure> {
@@ -104,7 +104,7 @@ pub(crate) async fn create(
 
 /// `POST /exec/{id}/start`
 pub(crate) async fn start(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Extension(version): Extension<RequestedVersion>,
     Path(id): Path<String>,
     upgrade: Upgrade,
@@ -160,7 +160,7 @@ async fn run(
 
 /// `POST /exec/{id}/resize`: changes nothing, because WASI cannot tell a command the size.
 pub(crate) async fn resize(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(id): Path<String>,
 ) -> Result<StatusCode, Failure> {
     api.info().await?;
@@ -169,7 +169,7 @@ pub(crate) async fn resize(
 
 /// `GET /exec/{id}/json`. It also responds once the container is gone.
 pub(crate) async fn inspect(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(id): Path<String>,
 ) -> Result<impl IntoResponse, Failure> {
     // Only a valid credential gets a response.

@@ -26,7 +26,8 @@ pub(crate) use self::standalone::start;
 pub(crate) use self::stats::stats;
 pub(crate) use self::stop::{ended, kill, remove, restart, stop, wait};
 
-use axum::extract::{Path, State};
+use axum::Extension;
+use axum::extract::Path;
 use axum::response::IntoResponse;
 use serde::Serialize;
 use skep_api::{Task, TaskState};
@@ -46,7 +47,7 @@ pub(crate) type Row = (Task, skep_api::ServiceSpec);
 
 /// `GET /containers/json`
 pub(crate) async fn list(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     params: Params,
 ) -> Result<impl IntoResponse, Failure> {
     let mut wanted = Wanted::read(&params)?;
@@ -61,7 +62,7 @@ pub(crate) async fn list(
 
 /// `GET /containers/{id}/json`
 pub(crate) async fn inspect(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
 ) -> Result<impl IntoResponse, Failure> {
     let (task, spec) = find(&api, &name).await?;

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::Extension;
+use axum::extract::Path;
 use axum::http::StatusCode;
 use futures_util::TryStreamExt;
 use skep_api::{Id, Mode, OrderBy, Service, ServiceSpec, Slot, Task, standalone};
@@ -53,7 +54,7 @@ pub(super) async fn containers(api: &Api, source: &Source) -> Result<Vec<Row>, F
 
 /// `POST /containers/{id}/start`
 pub(crate) async fn start(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, Failure> {
     let (task, spec) = find(&api, &name).await?;

@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::Extension;
+use axum::extract::Path;
 use axum::response::{IntoResponse, Response};
 use futures_util::{Stream, stream};
 use serde::Serialize;
@@ -65,7 +66,7 @@ struct Memory {
 
 /// `GET /containers/{id}/stats`
 pub(crate) async fn stats(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
     params: Params,
 ) -> Result<Response, Failure> {

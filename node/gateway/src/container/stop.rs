@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::Extension;
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use futures_util::TryStreamExt;
@@ -25,7 +26,7 @@ const GRACE_MAX: Duration = Duration::from_secs(3600);
 /// `POST /containers/{id}/kill`. There are no signals: terminating ones stop the task, others are
 /// refused.
 pub(crate) async fn kill(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
     params: Params,
 ) -> Result<StatusCode, Failure> {
@@ -53,7 +54,7 @@ pub(crate) async fn kill(
 
 /// `POST /containers/{id}/stop`
 pub(crate) async fn stop(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
     params: Params,
 ) -> Result<StatusCode, Failure> {
@@ -72,7 +73,7 @@ pub(crate) async fn stop(
 
 /// `POST /containers/{id}/restart`: another task takes its place.
 pub(crate) async fn restart(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
     params: Params,
 ) -> Result<StatusCode, Failure> {
@@ -91,7 +92,7 @@ pub(crate) async fn restart(
 /// `DELETE /containers/{id}`. One that ended stays in the managers' history for as long as the
 /// swarm's task history limit says.
 pub(crate) async fn remove(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
     params: Params,
 ) -> Result<StatusCode, Failure> {
@@ -128,7 +129,7 @@ pub(crate) async fn remove(
 
 /// `POST /containers/{id}/wait`
 pub(crate) async fn wait(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
     params: Params,
 ) -> Result<Response, Failure> {

@@ -7,7 +7,8 @@ pub(crate) use self::transfer::{distribution, load, post, prune, pull, remove, s
 
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::Extension;
+use axum::extract::Path;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use skep_api::{ImageInfo, Need, Time};
@@ -20,7 +21,7 @@ use crate::json::{Json, Map, moment};
 
 /// `GET /images/json`
 pub(crate) async fn list(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     params: Params,
 ) -> Result<impl IntoResponse, Failure> {
     let mut filters = Filters::read(&params, &["reference", "dangling"])?;
@@ -43,7 +44,7 @@ pub(crate) async fn list(
 
 /// `GET /images/{name}/json`, `/history` and `/get`, where a name may contain slashes.
 pub(crate) async fn get(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(path): Path<String>,
 ) -> Result<Response, Failure> {
     if let Some(name) = path.strip_suffix("/json") {

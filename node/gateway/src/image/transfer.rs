@@ -1,7 +1,8 @@
 //! Pulling, pushing, loading, saving and tagging images.
 
+use axum::Extension;
 use axum::body::Body;
-use axum::extract::{Path, Query, Request, State};
+use axum::extract::{Path, Query, Request};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
@@ -25,7 +26,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 
 /// `POST /images/create`: a pull, with its progress.
 pub(crate) async fn pull(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     params: Params,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
@@ -52,7 +53,7 @@ pub(crate) async fn pull(
 
 /// `POST /images/{name}/push` and `POST /images/{name}/tag`
 pub(crate) async fn post(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(path): Path<String>,
     params: Params,
     headers: HeaderMap,
@@ -97,7 +98,7 @@ async fn tag(api: &Api, source: &str, params: &Params) -> Result<StatusCode, Fai
 
 /// `DELETE /images/{name}`
 pub(crate) async fn remove(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
     params: Params,
 ) -> Result<impl IntoResponse, Failure> {
@@ -108,7 +109,7 @@ pub(crate) async fn remove(
 
 /// `POST /images/prune`
 pub(crate) async fn prune(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     params: Params,
 ) -> Result<impl IntoResponse, Failure> {
     let mut filters = Filters::read(&params, &["dangling", "label", "label!", "until"])?;
@@ -125,7 +126,10 @@ pub(crate) async fn prune(
 }
 
 /// `POST /images/load`: an archive of images, as `GET /images/get` and `docker save` write it.
-pub(crate) async fn load(State(api): State<Api>, request: Request) -> Result<Response, Failure> {
+pub(crate) async fn load(
+    Extension(api): Extension<Api>,
+    request: Request,
+) -> Result<Response, Failure> {
     let chunks = stream::unfold(request.into_body(), |mut body: Body| async move {
         loop {
             // A disconnect leaves a truncated archive, which is rejected.
@@ -149,7 +153,7 @@ pub(crate) async fn load(State(api): State<Api>, request: Request) -> Result<Res
 
 /// `GET /images/get?names=`
 pub(crate) async fn save(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Query(query): Query<Vec<(String, String)>>,
 ) -> Result<Response, Failure> {
     let names = query.into_iter().filter(|(key, _)| key == "names").map(|(_, name)| name);
@@ -175,7 +179,7 @@ pub(crate) async fn archive(api: &Api, names: Vec<String>) -> Result<Response, F
 /// `GET /distribution/{name}/json`: resolves a name in its registry, or on this node. Platforms are
 /// left empty, so that clients request none: components run anywhere.
 pub(crate) async fn distribution(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(path): Path<String>,
     headers: HeaderMap,
 ) -> Result<impl IntoResponse, Failure> {

@@ -14,7 +14,8 @@ pub(crate) use self::input::Read;
 pub(crate) use self::spec::{Defaults, Port, TaskSpec};
 pub(crate) use self::write::{create, read_new, remove, update};
 
-use axum::extract::{Path, State};
+use axum::Extension;
+use axum::extract::Path;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse;
 use serde::Serialize;
@@ -29,7 +30,7 @@ use crate::network::{self, Networks};
 
 /// `GET /services`
 pub(crate) async fn list(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     params: Params,
     headers: HeaderMap,
 ) -> Result<impl IntoResponse, Failure> {
@@ -63,7 +64,7 @@ pub(crate) async fn list(
 
 /// `GET /services/{id}`
 pub(crate) async fn inspect(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
     params: Params,
     headers: HeaderMap,

@@ -1,6 +1,7 @@
 //! Writing services.
 
-use axum::extract::{Path, State};
+use axum::Extension;
+use axum::extract::Path;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use serde::Serialize;
@@ -21,7 +22,7 @@ use crate::json::Json;
 
 /// `POST /services/create`. A tag is pinned to its digest if the client did not do that.
 pub(crate) async fn create(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     headers: HeaderMap,
     Input(given): Input<Value>,
 ) -> Result<impl IntoResponse, Failure> {
@@ -34,7 +35,7 @@ pub(crate) async fn create(
 
 /// `POST /services/{id}/update`
 pub(crate) async fn update(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(id): Path<String>,
     params: Params,
     headers: HeaderMap,
@@ -87,7 +88,7 @@ pub(crate) async fn update(
 
 /// `DELETE /services/{id}`
 pub(crate) async fn remove(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Path(name): Path<String>,
 ) -> Result<(), Failure> {
     api.control().remove_service(pb::ByName { name }).await?;

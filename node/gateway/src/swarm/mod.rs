@@ -5,7 +5,7 @@ mod info;
 mod input;
 mod preserved;
 
-use axum::extract::State;
+use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use serde::Serialize;
@@ -30,7 +30,7 @@ const COMPAT_LABEL: &str = "skep.compat";
 const EGRESS_LABEL: &str = "skep.default_egress";
 
 /// `GET /swarm`
-pub(crate) async fn inspect(State(api): State<Api>) -> Result<impl IntoResponse, Failure> {
+pub(crate) async fn inspect(Extension(api): Extension<Api>) -> Result<impl IntoResponse, Failure> {
     let cluster = cluster(&api).await?.with_default_pool();
     let tokens = api.control().get_join_tokens(pb::GetJoinTokensRequest {}).await?.into_inner();
     let join_tokens = JoinTokens { worker: tokens.worker, manager: tokens.manager };
@@ -60,7 +60,7 @@ struct JoinTokens {
 
 /// `POST /swarm/init`: returns the node's id.
 pub(crate) async fn init(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Input(given): Input<input::Init>,
 ) -> Result<impl IntoResponse, Failure> {
     let settings = Preserved::default().changes(&given.spec.preserved());
@@ -76,7 +76,7 @@ pub(crate) async fn init(
 
 /// `POST /swarm/join`: through the first reachable manager.
 pub(crate) async fn join(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Input(given): Input<input::Join>,
 ) -> Result<(), Failure> {
     let mut last = Ok(());
@@ -92,7 +92,7 @@ pub(crate) async fn join(
 
 /// `POST /swarm/leave`
 pub(crate) async fn leave(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     params: Params,
 ) -> Result<axum::response::Response, Failure> {
     let force = flag(&params, "force");
@@ -102,7 +102,7 @@ pub(crate) async fn leave(
 
 /// `POST /swarm/update`: settings go first, so that a stale version rotates nothing.
 pub(crate) async fn update(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     params: Params,
     Replacement(mut given): Replacement<input::Spec>,
 ) -> Result<(), Failure> {
@@ -170,7 +170,9 @@ impl Rotates {
 }
 
 /// `GET /swarm/unlockkey`
-pub(crate) async fn unlock_key(State(api): State<Api>) -> Result<impl IntoResponse, Failure> {
+pub(crate) async fn unlock_key(
+    Extension(api): Extension<Api>,
+) -> Result<impl IntoResponse, Failure> {
     let answer = api.control().get_unlock_key(pb::GetUnlockKeyRequest {}).await?.into_inner();
     Ok(Json(UnlockKey { unlock_key: answer.key }))
 }
@@ -184,7 +186,7 @@ struct UnlockKey {
 
 /// `POST /swarm/unlock`
 pub(crate) async fn unlock(
-    State(api): State<Api>,
+    Extension(api): Extension<Api>,
     Input(given): Input<input::Unlock>,
 ) -> Result<(), Failure> {
     let request = pb::UnlockSwarmRequest { key: given.unlock_key };

@@ -361,3 +361,14 @@ async fn a_login_is_checked_by_the_node() {
     assert_eq!((status, answer.contains("wrong password for `ann`")), (401, true), "{answer}");
     assert_eq!(fake.asked.words(), ["login at right.example", "login at wrong.example"]);
 }
+
+#[tokio::test]
+async fn each_router_calls_its_own_channel() {
+    let [member, outsider] = [active(), inactive()].map(|fake| skep_gateway::router(fake.serve()));
+    for (router, expected) in [(&member, "active"), (&outsider, "inactive"), (&member, "active")] {
+        let request = Request::builder().uri("/info").body(Body::empty()).expect("a request");
+        let response = router.clone().oneshot(request).await.expect("an answer");
+        let info: Value = serde_json::from_str(&text(response).await).expect("JSON");
+        assert_eq!(info["Swarm"]["LocalNodeState"], expected);
+    }
+}
