@@ -30,13 +30,8 @@ pub(crate) async fn follow(group: Arc<Group>, store: ImageStore, stop: Cancellat
         let listed = names(&view);
         let mut complete = true;
         if listed != known {
-            for (name, _) in known.iter().filter(|(id, _)| !listed.contains_key(id)).map(|(_, n)| n)
-            {
-                forget(&store, &view, name).await;
-            }
-            for (name, image) in
-                listed.values().filter(|listed| !known.values().any(|k| k == *listed))
-            {
+            forget(&store, &view, removed(&known, &listed)).await;
+            for (name, image) in added(&known, &listed) {
                 complete &= fetch(&group, &store, &view, name, *image).await;
                 complete &= claim(&store, &view, name).await.is_ok();
             }
@@ -61,6 +56,17 @@ fn names(view: &View) -> Names {
     view.images().map(|image| (image.id, (image.name.clone(), image.info.digest))).collect_map()
 }
 
+fn removed<'a>(known: &'a Names, listed: &Names) -> Vec<&'a str> {
+    let removed = known.iter().filter(|(id, _)| !listed.contains_key(id));
+    removed.map(|(_, (name, _))| name.as_str()).collect()
+}
+
+/// The names that are new, or have another digest.
+fn added<'a>(known: &Names, listed: &'a Names) -> Vec<&'a (String, Digest)> {
+    let known = BTreeSet::from_iter(known.values());
+    listed.values().filter(|it| !known.contains(*it)).collect()
+}
+
 /// Fetches the earlier saves of the editor, which have no name. Each later save tries again.
 async fn fetch_saves(group: &Group, store: &ImageStore, view: &View) {
     let lacking = Vec::from_iter(view.saved_images().filter(|(image, _)| !store.holds(image)));
@@ -74,9 +80,17 @@ async fn fetch_saves(group: &Group, store: &ImageStore, view: &View) {
     }
 }
 
-async fn forget(store: &ImageStore, view: &View, name: &str) {
-    if let Err(error) = store.remove_name(name, view.images_needed(None)).await {
-        tracing::debug!(name, %error, "cannot delete the name of a removed image");
+async fn forget(store: &ImageStore, view: &View, mut names: Vec<&str>) {
+    // The manager that a removal or a prune ran on has deleted them already.
+    names.retain(|name| store.inspect(name).is_ok());
+    if names.is_empty() {
+        return;
+    }
+    let needed = view.images_needed(None);
+    for name in names {
+        if let Err(error) = store.remove_name(name, needed.clone()).await {
+            tracing::debug!(name, %error, "cannot delete the name of a removed image");
+        }
     }
 }
 
@@ -202,4 +216,24 @@ async fn fetch(group: &Group, store: &ImageStore, view: &View, name: &str, image
     }
     tracing::debug!(name, %image, "no manager provided this image");
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_with_another_digest_is_fetched_and_not_removed() {
+        let names = |all: [(u128, &str, u8); 3]| -> Names {
+            let entry = |(id, name, digest): (u128, &str, u8)| {
+                (Id::from_u128(id), (name.to_owned(), Digest([digest; 32])))
+            };
+            all.into_iter().map(entry).collect_map()
+        };
+        let known = names([(1, "same:1", 1), (2, "changed:1", 2), (3, "gone:1", 3)]);
+        let listed = names([(1, "same:1", 1), (2, "changed:1", 4), (4, "new:1", 5)]);
+        assert_eq!(removed(&known, &listed), ["gone:1"]);
+        let added = Vec::from_iter(added(&known, &listed).into_iter().map(|it| it.0.as_str()));
+        assert_eq!(added, ["changed:1", "new:1"]);
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{Id, Node, Service, Task};
+use skep_api::{Id, Image, Node, Service, Task};
 
 use super::View;
 use super::map::Versions;
@@ -16,6 +16,7 @@ pub(crate) struct Difference<'a> {
     pub(crate) nodes: Vec<Versions<'a, Node>>,
     pub(crate) services: Vec<Versions<'a, Service>>,
     pub(crate) tasks: Vec<Versions<'a, Task>>,
+    pub(crate) images: Vec<Versions<'a, Image>>,
     /// What the kinds of the written and removed records affect.
     pub(crate) records: BTreeSet<Recompute>,
     /// The nodes whose volumes those records describe.
@@ -44,11 +45,11 @@ impl View {
             nodes: new.nodes.changed_since(&old.nodes),
             services: new.services.changed_since(&old.services),
             tasks: new.tasks.changed_since(&old.tasks),
+            images: new.images.changed_since(&old.images),
             swarm: new.level != old.level
                 || differs(&new.clusters, &old.clusters)
                 || differs(&new.authorities, &old.authorities),
             other: differs(&new.accesses, &old.accesses)
-                || differs(&new.images, &old.images)
                 || is_rewritten(&new.networks, &old.networks)
                 // Every node is told about this one.
                 || ingress(self) != ingress(before)

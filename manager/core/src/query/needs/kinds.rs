@@ -1,8 +1,8 @@
 //! How each kind of resource is used: by a spec, by a task, and by dependents other than services.
 
 use skep_api::{
-    Compat, Error, Id, Node, PublishMode, RouteTls, STACK_LABEL, Secret, Service, ServiceSpec,
-    Task, TaskState,
+    Compat, Digest, Error, Id, Node, PublishMode, RouteTls, STACK_LABEL, Secret, Service,
+    ServiceSpec, Task, TaskState,
 };
 
 use super::{Cause, Dependent, Needs, Resource, digest_in};
@@ -52,11 +52,10 @@ impl Needs<'_> {
 
     /// Whether a spec's image is the resource. A name without a digest finds it under no other name.
     pub(super) fn is_image(&self, used: &str) -> bool {
-        let Resource::Image { tags, digest, .. } = self.resource else { return false };
-        match digest_in(used).unwrap_or(used).parse() {
-            Ok(used) => digest == Some(used),
-            Err(_) => tags.iter().any(|it| matches!(it.strip_prefix(used), Some("" | ":latest"))),
-        }
+        let Resource::Image { tags, .. } = self.resource else { return false };
+        let digest = digest_in(used).unwrap_or(used);
+        let is_tag = tags.iter().any(|it| matches!(it.strip_prefix(used), Some("" | ":latest")));
+        self.digest.as_deref() == Some(digest) || (is_tag && digest.parse::<Digest>().is_err())
     }
 
     /// A task of `service` that has the volume open, or an address on the network.

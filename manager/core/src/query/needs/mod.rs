@@ -93,12 +93,18 @@ pub struct Needs<'a> {
     pub dependents: Vec<Dependent>,
     view: &'a View,
     resource: Resource<'a>,
+    /// An image's digest as specs spell it, which saves parsing each of theirs.
+    digest: Option<String>,
 }
 
 impl View {
     /// Applies the module's table.
     pub fn needs<'a>(&'a self, resource: Resource<'a>) -> Needs<'a> {
-        let mut needs = Needs { dependents: Vec::new(), view: self, resource };
+        let digest = match resource {
+            Resource::Image { digest, .. } => digest.map(|it| it.to_string()),
+            _ => None,
+        };
+        let mut needs = Needs { dependents: Vec::new(), view: self, resource, digest };
         let mut live = BTreeSet::new();
         for service in self.services() {
             let found = needs.of_live_version(service);
@@ -223,6 +229,9 @@ impl Needs<'_> {
             !live.contains(stored.spec.name.as_str()) && self.is_used_by(service, &stored.spec)
         });
         let specs = BTreeSet::from_iter(specs.filter_map(|(key, _)| key.rsplit_once('/')));
+        if specs.is_empty() {
+            return;
+        }
         let mut seen = BTreeSet::new();
         for (key, entry) in view.all::<StackRevision>() {
             let stack = key.rsplit_once('/').map_or(key, |(stack, _)| stack);

@@ -12,6 +12,7 @@
 //! | which nodes suit a staying replica | its own | its tasks' | its tasks' |
 //! | anything | | | those that own a slot whose held task has dependencies |
 //! | a new secret | those with `basic_auth` | | all, if the swarm has an upstream |
+//! | an image that is not a shell, not shared, and that no service can name as its stack's | | | |
 //! | a record of volumes | | | their node |
 //! | a record | | | as its kind declares, in `state/records/kinds.rs` |
 //! | anything else | all | all | all |
@@ -23,7 +24,7 @@ use skep_api::{Id, Mode, Network, Node, Service, Task};
 use crate::query::live::retaining;
 use crate::query::nodes::is_meant_for;
 use crate::query::owned_slot::{last_established, stays};
-use crate::state::{Difference, Recompute, Standby, View, networks};
+use crate::state::{Difference, Recompute, ScopedImage, Standby, View, networks};
 use crate::write::stores::{self, StoreName};
 
 /// The parts whose inputs changed.
@@ -43,7 +44,10 @@ impl Stale {
     pub(super) fn new(view: &View, difference: &Difference<'_>) -> Self {
         let Difference { before, nodes, services, tasks, records, swarm, other, secrets, .. } =
             difference;
-        let everything = *swarm || *other || records.contains(&Recompute::Everything);
+        let everything = *swarm
+            || *other
+            || records.contains(&Recompute::Everything)
+            || has_assigned_image(view, difference);
         let mut stale = Self {
             everything,
             swarm: records.contains(&Recompute::SwarmPart),
@@ -174,15 +178,27 @@ impl Stale {
     }
 }
 
+/// Whether an image has changed that an assignment reads from the swarm's list.
+fn has_assigned_image(view: &View, difference: &Difference<'_>) -> bool {
+    let changed = BTreeSet::from_iter(difference.images.iter().flatten().flatten().map(|it| it.id));
+    !changed.is_empty()
+        && [difference.before, view].into_iter().any(|view| {
+            view.all::<ScopedImage>().next().is_some()
+                || view.shells().chain(view.shared_images()).any(|it| changed.contains(&it.id))
+        })
+}
+
 #[cfg(test)]
 mod tests {
     use skep_api::{
-        RouteCertificate, Schedule, StoreRecord, SwarmSettings, Tenant, TenantDefaults, Tombstones,
+        Bytes, Digest, ImageInfo, RouteCertificate, Schedule, StoreRecord, SwarmSettings, Tenant,
+        TenantDefaults, Tombstones, WorkloadKind,
     };
 
     use super::*;
-    use crate::tests::{cluster, service_spec};
-    use crate::{Change, admit_create_service};
+    use crate::tests::{Cluster, cluster, service_spec};
+    use crate::write::hosting::admit_share_image;
+    use crate::{Change, admit_create_service, admit_put_image};
 
     #[test]
     fn a_scheduled_run_recomputes_only_its_own_job() {
@@ -216,6 +232,42 @@ mod tests {
             assert_eq!(stale.nodes, BTreeSet::from([swarm.find("job.0").node.unwrap()]));
             assert!(stale.networks.is_empty());
         }
+    }
+
+    #[test]
+    fn only_an_image_that_assignments_read_makes_them_stale() {
+        let mut swarm = cluster("node n1");
+        let load = |swarm: &mut Cluster, name: &str, digest: u8| {
+            let info = ImageInfo {
+                tags: Vec::new(),
+                digest: Digest([digest; 32]),
+                component: Digest([0; 32]),
+                size: Bytes(1),
+                kind: WorkloadKind::Http,
+                imports: Vec::new(),
+                exports: Vec::new(),
+                created_secs: 0,
+            };
+            let before = swarm.view();
+            let changes = admit_put_image(&before, name, info, &mut swarm.ids).unwrap();
+            swarm.apply(changes);
+            let view = swarm.view();
+            Stale::new(&view, &view.difference(&before)).everything
+        };
+        assert!(!load(&mut swarm, "web:1", 1));
+        assert!(!load(&mut swarm, "web:1", 2));
+        assert!(load(&mut swarm, &format!("{}:1.0.0", skep_api::shell::REPOSITORY), 3));
+
+        let view = swarm.view();
+        let shared = admit_share_image(&view, &[view.image_named("web:1").unwrap()], true);
+        swarm.apply(Vec::from_iter(shared.unwrap()));
+        assert!(load(&mut swarm, "web:1", 4));
+        assert!(!load(&mut swarm, "db:1", 5));
+
+        let key = Id::<Service>::from_u128(1).to_string();
+        let scoped = swarm.view().put_record(&key, "", &ScopedImage {});
+        swarm.apply(vec![scoped]);
+        assert!(load(&mut swarm, "db:1", 6));
     }
 
     #[test]
