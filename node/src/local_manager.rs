@@ -23,12 +23,14 @@ const NO_COMPILER: &str = "WARNING: this manager has no compiler, so tasks start
 pub(crate) struct Local {
     pub(crate) manager: Arc<Manager>,
     pub(crate) ui: Arc<Ui>,
+    /// The manager's services. They are built once, because a prune calls them for each object.
+    pub(crate) router: Router,
 }
 
 #[skep_async_impl::async_impl]
 impl LocalManager for Local {
     fn router(&self) -> Router {
-        self.manager.router()
+        self.router.clone()
     }
 
     fn routes(&self, own: Router) -> Router {

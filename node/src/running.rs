@@ -59,7 +59,7 @@ pub(crate) fn attach(
     let pinging = tokio::spawn(essential_task(manager.ping_overdue_nodes()));
     let tasks = [sealing, pinging].map(AbortOnDropHandle::new);
     let (manager, remotes) = (Arc::new(manager), remotes.clone());
-    let local = Arc::new(Local { manager: manager.clone(), ui });
+    let local = Arc::new(Local { manager: manager.clone(), ui, router: manager.router() });
     let stop = Box::pin(async move {
         manager.step_aside().await;
         remotes.set_own(None);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use axum::Extension;
+use axum::{Extension, Router};
 use skep_api::membership::{RELOAD_FAILED, is_clock_set};
 use skep_api::{Caller, Error, ErrorKind, Id, ImageInfo, NodeRole, Result, Service};
 use skep_images::ImageStore;
@@ -137,7 +137,9 @@ impl Swarm {
 
     /// On a manager, a control client that acts as the caller.
     pub(crate) async fn control(&self, by: Caller) -> Option<ControlClient<Channel>> {
-        let router = self.manager().await?.router().layer(Extension(by));
+        // A layer on the services themselves would copy each of their routes.
+        let services = self.manager().await?.router();
+        let router = Router::new().fallback_service(services).layer(Extension(by));
         Some(ControlClient::new(memory::channel(router)))
     }
 

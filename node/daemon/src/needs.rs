@@ -208,16 +208,12 @@ impl Swarm {
             State::Member(member) => (member.channel.clone(), member.peer().node),
             _ => return Err(self.no_swarm()),
         };
-        if let Some(manager) = self.manager().await {
+        // The leader decides every prune, because it also asks the node with the current copy.
+        if is_named && let Some(manager) = self.manager().await {
             let is_current = self.catch_up(REMOVAL_WAIT_MAX).await;
             // `--force` does not override a refusal that this manager knows of.
-            if is_current || is_named {
-                manager.check_volume_removal(by, (&request, node))?;
-            }
-            // Before a prune, the leader also asks the node with the current copy.
-            if !is_current || is_named {
-                return is_current.then_some(()).ok_or_else(no_answer);
-            }
+            manager.check_volume_removal(by, (&request, node))?;
+            return is_current.then_some(()).ok_or_else(no_answer);
         }
         let mut leader = BrokerClient::new(channel);
         let call = Box::pin(leader.check_volume_removal(request));
