@@ -24,14 +24,12 @@ const COLUMNS: &[Column] = &[
 pub(crate) async fn run(client: &Client, verb: System) -> CliResult<()> {
     match verb {
         System::Df { verbose, format } => {
-            let usage = client.node().disk_usage(pb::DiskUsageRequest {}).await?.into_inner();
+            let request = pb::DiskUsageRequest { with_needed: !verbose };
+            let usage = client.node().disk_usage(request).await?.into_inner();
             let stores = local_stores(client).await?;
             match verbose {
                 true => print_each(&usage, &stores),
-                false => {
-                    let sums = sums(&usage, &needed(client, &usage).await);
-                    print_sums(sums, &stores, format.as_deref())
-                }
+                false => print_sums(sums(&usage), &stores, format.as_deref()),
             }
         }
         System::DialStdio { announce } => crate::relay::dial_stdio(client, announce).await,
@@ -72,22 +70,8 @@ impl Sum {
     }
 }
 
-/// The digests and volume names that a prune would spare. A node that cannot tell adds none.
-async fn needed<'a>(client: &Client, usage: &'a pb::DiskUsageResponse) -> BTreeSet<&'a str> {
-    let images = usage.images.iter().filter_map(|it| it.image.as_ref());
-    let mut all = Vec::from_iter(images.map(|it| (pb::ResourceKind::Image, it.digest.as_str())));
-    let volumes = usage.volumes.iter().filter_map(|it| it.volume.as_ref());
-    all.extend(volumes.map(|it| (pb::ResourceKind::Volume, it.name.as_str())));
-    let mut needed = BTreeSet::new();
-    for (kind, name) in all {
-        let dependents = skep_wire::dependents(client.node(), kind, name).await;
-        needed
-            .extend(dependents.iter().any(|it| it.kind != pb::Dependent::UNKNOWN).then_some(name));
-    }
-    needed
-}
-
-fn sums(usage: &pb::DiskUsageResponse, needed: &BTreeSet<&str>) -> [Sum; 3] {
+fn sums(usage: &pb::DiskUsageResponse) -> [Sum; 3] {
+    let needed = BTreeSet::from_iter(usage.needed.iter().map(String::as_str));
     let is_used = |usage: &&pb::ImageUsage| usage.services > 0;
     let in_use = |usage: &&pb::VolumeUsage| {
         usage.volume.as_ref().is_some_and(|volume| !volume.used_by.is_empty())
@@ -262,7 +246,7 @@ mod tests {
             images_bytes: 100,
             ..Default::default()
         };
-        let [images, volumes, _] = sums(&usage, &BTreeSet::new());
+        let [images, volumes, _] = sums(&usage);
         assert_eq!((images.total, images.active, images.reclaimable), (2, 1, 70));
         assert_eq!(images.reclaimable(), format!("{} (70%)", Bytes(70)));
         assert_eq!(volumes.reclaimable(), Bytes(0).to_string());

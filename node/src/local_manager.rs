@@ -127,6 +127,10 @@ impl LocalManager for Local {
         self.manager.images_with_dependents()
     }
 
+    fn volumes_with_dependents(&self, node: Id<Node>, names: Vec<String>) -> Vec<String> {
+        self.manager.view().volumes_with_dependents(node, names)
+    }
+
     fn check_image_removal(&self, name: &str, image: &ImageRemoval) -> Result<()> {
         self.manager.view().needs(resource(name, image)).check(Removal::Named)
     }

@@ -328,10 +328,15 @@ impl Service {
 
     pub(crate) async fn disk_usage(
         &self,
-        _: Request<pb::DiskUsageRequest>,
+        request: Request<pb::DiskUsageRequest>,
     ) -> Reply<pb::DiskUsageResponse> {
         let usage = disk_usage::disk_usage(&self.swarm, self.swarm.cache()).await;
-        usage.map(Response::new).map_err(status)
+        let mut usage = usage.map_err(status)?;
+        if request.into_inner().with_needed {
+            let needed = Box::pin(self.swarm.needed_in(&usage)).await;
+            usage.needed = needed.map_err(status)?;
+        }
+        Ok(Response::new(usage))
     }
 
     pub(crate) async fn resolve_image(

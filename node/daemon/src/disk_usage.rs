@@ -134,6 +134,7 @@ pub(crate) async fn disk_usage(swarm: &Swarm, cache: PathBuf) -> Result<pb::Disk
         volumes,
         cache_bytes: size_of(cache).await,
         images_bytes: store.size().await?.0,
+        needed: Vec::new(),
     })
 }
 

@@ -104,6 +104,40 @@ impl Swarm {
         Ok(tasks.chain([Dependent::unknown("no manager has told this node")]).collect())
     }
 
+    /// The images, by digest, and the volumes in `usage` that are not in use but have a dependent.
+    pub(crate) async fn needed_in(&self, usage: &pb::DiskUsageResponse) -> Result<Vec<String>> {
+        let node = match &*self.state().await {
+            State::Member(member) => member.peer().node,
+            _ => return Ok(Vec::new()),
+        };
+        // As in an `inspect`, a manager without a leader answers from its own state.
+        self.catch_up(LIST_WAIT_MAX).await;
+        let kept = Box::pin(self.images_to_keep()).await;
+        let (mut needed, volumes) = unused_in(usage, &kept);
+        let Some(manager) = self.manager().await else {
+            for name in volumes {
+                let request = dependents_of(ResourceKind::Volume, &name);
+                let found = Box::pin(self.dependents(Caller::Local, &request)).await?;
+                if found.iter().any(|it| it.kind != Dependent::UNKNOWN) {
+                    needed.push(name);
+                } else if !found.is_empty() {
+                    // Each further volume would wait for the managers in vain.
+                    break;
+                }
+            }
+            return Ok(needed);
+        };
+        // A prune also keeps some images that have no dependent.
+        needed.retain(|digest| {
+            let image = self.images().inspect(digest).ok().map(|it| ImageRemoval::of(digest, it));
+            let request = dependents_of(ResourceKind::Image, digest);
+            let found = manager.dependents(Caller::Local, &request, (node, image.as_ref()));
+            found.is_ok_and(|found| !found.is_empty())
+        });
+        needed.extend(manager.volumes_with_dependents(node, volumes));
+        Ok(needed)
+    }
+
     /// The tasks on this node that run an image, or else the node if it keeps that.
     async fn image_dependents_here(&self, image: Option<Digest>) -> Vec<Dependent> {
         let Some(image) = image else { return Vec::new() };
@@ -154,9 +188,7 @@ impl Swarm {
 
     /// Refuses to put an empty volume in the place of a missing one that a service needs.
     pub(crate) async fn check_volume_creation(&self, name: &str) -> Result<()> {
-        let mut request = pb::ListDependentsRequest::default();
-        name.clone_into(&mut request.name);
-        request.set_kind(ResourceKind::Volume);
+        let request = dependents_of(ResourceKind::Volume, name);
         let dependents = self.dependents(Caller::Local, &request).await?;
         if dependents.iter().all(|it| it.kind != "missing-volume") {
             return Ok(());
@@ -226,6 +258,20 @@ impl Swarm {
             _ => Err(no_answer()),
         }
     }
+}
+
+/// The digests of the `kept` images that no service runs, and the volumes that no task uses.
+fn unused_in(usage: &pb::DiskUsageResponse, kept: &BTreeSet<Digest>) -> (Vec<String>, Vec<String>) {
+    let images = usage.images.iter().filter(|it| it.services == 0);
+    let digests = images.filter_map(|it| Some(it.image.as_ref()?.digest.clone()));
+    let digests = digests.filter(|it| it.parse::<Digest>().is_ok_and(|it| kept.contains(&it)));
+    let volumes = usage.volumes.iter().filter_map(|it| it.volume.as_ref());
+    let names = volumes.filter(|it| it.used_by.is_empty()).map(|it| it.name.clone());
+    (digests.collect(), names.collect())
+}
+
+fn dependents_of(kind: ResourceKind, name: &str) -> pb::ListDependentsRequest {
+    pb::ListDependentsRequest { name: name.to_owned(), kind: kind.into() }
 }
 
 fn removal(name: &str, force: bool) -> pb::CheckVolumeRemovalRequest {

@@ -133,6 +133,8 @@ pub trait LocalManager: Send + Sync {
     fn needed_images(&self) -> BTreeSet<Digest>;
     /// The images that no prune may remove, by name or digest.
     fn images_with_dependents(&self) -> Vec<String>;
+    /// Those of the volumes `names` on `node` that have a dependent.
+    fn volumes_with_dependents(&self, node: Id<Node>, names: Vec<String>) -> Vec<String>;
     /// Whether the name is a tenant's, or is shared.
     fn is_image_for_tenants(&self, name: &str) -> bool;
     fn check_image_removal(&self, name: &str, image: &ImageRemoval) -> Result<()>;

@@ -14,7 +14,7 @@ use crate::volume::Volume;
 
 /// `GET /system/df`
 pub(crate) async fn disk(Extension(api): Extension<Api>) -> Result<impl IntoResponse, Failure> {
-    let usage = api.node().disk_usage(pb::DiskUsageRequest {}).await?.into_inner();
+    let usage = api.node().disk_usage(pb::DiskUsageRequest::default()).await?.into_inner();
     let mut images = Vec::new();
     for pb::ImageUsage { image, services } in usage.images {
         let image = image.ok_or(skep_wire::WireError::Missing { field: "ImageUsage.image" })?;

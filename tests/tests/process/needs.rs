@@ -62,6 +62,7 @@ fn a_dropped_mount_is_listed_once_and_its_volume_stays_for_the_rollback() -> Res
         || needs("network inspect shop_back"),
         |it| !it.contains("true"),
     )?;
+    assert_eq!(reclaimable(&daemon, &[])?, "1MiB (50%)");
     let pruned = run("volume prune -af")?;
     assert!(pruned.stderr.contains("volume shop_data is needed by"), "{}", pruned.stderr);
     assert!(!run("network prune -f")?.ok()?.contains("shop_back"));

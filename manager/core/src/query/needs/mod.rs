@@ -20,6 +20,7 @@ mod providers;
 mod refusal;
 #[cfg(test)]
 mod tests;
+mod volumes;
 
 use std::collections::BTreeSet;
 
@@ -100,20 +101,30 @@ pub struct Needs<'a> {
 impl View {
     /// Applies the module's table.
     pub fn needs<'a>(&'a self, resource: Resource<'a>) -> Needs<'a> {
+        self.needs_among(resource, self.services(), self.all::<RevisionSpec>())
+    }
+
+    /// The same, if no other services and no other specs of revisions can use the resource.
+    fn needs_among<'a, 's>(
+        &'a self,
+        resource: Resource<'a>,
+        services: impl IntoIterator<Item = &'s Service>,
+        specs: impl IntoIterator<Item = (&'s str, &'s RevisionSpec)>,
+    ) -> Needs<'a> {
         let digest = match resource {
             Resource::Image { digest, .. } => digest.map(|it| it.to_string()),
             _ => None,
         };
         let mut needs = Needs { dependents: Vec::new(), view: self, resource, digest };
         let mut live = BTreeSet::new();
-        for service in self.services() {
+        for service in services {
             let found = needs.of_live_version(service);
             live.extend(found.is_some().then_some(service.spec.name.as_str()));
             let found = found.or_else(|| needs.of_previous_version(service));
             needs.dependents.extend(found);
         }
         needs.dependents.order_by(|a, b| a.name.cmp(&b.name));
-        needs.add_revisions(&live);
+        needs.add_revisions(&live, specs.into_iter());
         needs.add_others();
         let is_dockers =
             matches!(resource, Resource::Secret(_) | Resource::Config(_) | Resource::Network(_));
@@ -222,9 +233,13 @@ impl Needs<'_> {
     }
 
     /// A revision adds nothing about a service in `live`, which needs the resource anyway.
-    fn add_revisions(&mut self, live: &BTreeSet<&str>) {
+    fn add_revisions<'s>(
+        &mut self,
+        live: &BTreeSet<&str>,
+        specs: impl Iterator<Item = (&'s str, &'s RevisionSpec)>,
+    ) {
         let view = self.view;
-        let specs = view.all::<RevisionSpec>().filter(|(_, stored)| {
+        let specs = specs.filter(|(_, stored)| {
             let service = view.service_named(&stored.spec.name);
             !live.contains(stored.spec.name.as_str()) && self.is_used_by(service, &stored.spec)
         });

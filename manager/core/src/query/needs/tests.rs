@@ -41,6 +41,11 @@ fn volume<'a>(view: &View, name: &'a str) -> Resource<'a> {
     Resource::Volume { name, node: Some(view.find_node("n1").unwrap().id) }
 }
 
+fn needed_volumes(view: &View, names: &[&str]) -> Vec<String> {
+    let names = names.iter().map(|it| (*it).to_owned()).collect();
+    view.volumes_with_dependents(view.find_node("n1").unwrap().id, names)
+}
+
 /// Each dependent's kind and reason, with `!` if it blocks. The checks must agree.
 fn shown(needs: &Needs<'_>) -> String {
     let all = &needs.dependents;
@@ -62,7 +67,9 @@ fn answers(view: &View) -> (String, [String; 4]) {
     ];
     let others = others.map(|it| shown(&view.needs(it)));
     assert_eq!(view.images_with_dependents().contains("web:1"), !others[0].is_empty());
-    (shown(&view.needs(volume(view, "data"))), others)
+    let of_volume = shown(&view.needs(volume(view, "data")));
+    assert_eq!(needed_volumes(view, &["data"]).is_empty(), of_volume.is_empty());
+    (of_volume, others)
 }
 
 #[test]
@@ -110,6 +117,20 @@ fn a_rollbacks_target_spares_until_the_history_forgets_it() {
 
     (4..=9).for_each(|version| deploy(&mut swarm, &format!("image=web:{version}")));
     assert_eq!(answers(&swarm.view()), Default::default());
+}
+
+#[test]
+fn the_needed_volumes_are_those_of_services_templates_revisions_and_restores() {
+    let mut swarm = swarm();
+    for name in ["first", "second", "third"] {
+        deploy(&mut swarm, &format!("volume={name} replicas=0"));
+    }
+    swarm.run("svc db volume=part-{{.Task.Slot}} replicas=0");
+    let restore = swarm.view().put_record("gone", "gone", &StackRestore::default());
+    swarm.apply(vec![restore]);
+    let names = ["first", "second", "third", "unused", "part-7", "part-x", "gone_data"];
+    let needed = needed_volumes(&swarm.view(), &names);
+    assert_eq!(needed, ["first", "second", "third", "part-7", "gone_data"]);
 }
 
 #[test]
