@@ -1,9 +1,9 @@
 //! The parts that a node's assignments consist of.
 //!
 //! The dispatcher computes a part again only when one of its inputs changes, so each function here
-//! states its inputs. All may also read the swarm's settings, authority, records, credentials, networks,
-//! secrets and configs, and the images that `incremental/stale.rs` names. Parts that produce the same key
-//! must produce the same item.
+//! states its inputs. All may also read the swarm's settings, authority, records, credentials,
+//! networks, secrets and configs, and the images that `incremental/stale.rs` names. Parts that
+//! produce the same key must produce the same item.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

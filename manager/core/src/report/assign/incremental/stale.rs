@@ -12,7 +12,7 @@
 //! | which nodes suit a staying replica | its own | its tasks' | its tasks' |
 //! | anything | | | those that own a slot whose held task has dependencies |
 //! | a new secret | those with `basic_auth` | | all, if the swarm has an upstream |
-//! | an image that is not a shell, not shared, and that no service can name as its stack's | | | |
+//! | an image, unless it is a shell or shared, or a service has a scoped image | | | |
 //! | a record of volumes | | | their node |
 //! | a record | | | as its kind declares, in `state/records/kinds.rs` |
 //! | anything else | all | all | all |
