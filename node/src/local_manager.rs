@@ -23,12 +23,14 @@ const NO_COMPILER: &str = "WARNING: this manager has no compiler, so tasks start
 pub(crate) struct Local {
     pub(crate) manager: Arc<Manager>,
     pub(crate) ui: Arc<Ui>,
+    /// The manager's services. They are built once, because a prune calls them for each object.
+    pub(crate) router: Router,
 }
 
 #[skep_async_impl::async_impl]
 impl LocalManager for Local {
     fn router(&self) -> Router {
-        self.manager.router()
+        self.router.clone()
     }
 
     fn routes(&self, own: Router) -> Router {
@@ -123,6 +125,10 @@ impl LocalManager for Local {
 
     fn images_with_dependents(&self) -> Vec<String> {
         self.manager.images_with_dependents()
+    }
+
+    fn volumes_with_dependents(&self, node: Id<Node>, names: Vec<String>) -> Vec<String> {
+        self.manager.view().volumes_with_dependents(node, names)
     }
 
     fn check_image_removal(&self, name: &str, image: &ImageRemoval) -> Result<()> {
