@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue};
@@ -118,7 +120,7 @@ impl Server {
             let linger = Box::pin(connection.unless_dismissed(socket.clone().linger()));
             tokio::select! { _ = linger => {}, () = connection.server.closing() => {} }
         };
-        tokio::select! { biased; () = served => {}, () = socket.abandoned() => {} }
+        tokio::select! { biased; () = served => {}, () = when_woken(socket.abandoned()) => {} }
     }
 
     async fn open(&self, socket: ClientSocket) -> Option<Box<dyn Stream>> {
@@ -146,9 +148,7 @@ impl Server {
 
     /// Completes when the listener has closed or the daemon restarts.
     async fn closing(&self) {
-        // This is polled with every request, and a child token has a mutex of its own.
-        let closed = self.closed.child_token();
-        closed.run_until_cancelled(sockets::drained()).await;
+        self.closed.run_until_cancelled(sockets::drained()).await;
     }
 }
 
@@ -181,12 +181,18 @@ impl Connection {
         builder.http1().half_close(true);
         builder.http2().max_header_list_size(HEAD_BYTES_MAX as u32);
         let mut http = serve_with_upgrades(&builder, stream, service);
+        let interrupted = async {
+            tokio::select! {
+                biased;
+                // A request may have arrived since the client was chosen.
+                () = self.client.dismissed() => !self.client.asks(),
+                () = self.server.closing() => false,
+            }
+        };
         let must_end = tokio::select! {
             biased;
             ended = http.as_mut() => return ended,
-            // A request may have arrived since the client was chosen.
-            () = self.client.dismissed() => !self.client.asks(),
-            () = self.server.closing() => false,
+            must_end = when_woken(interrupted) => must_end,
         };
         if must_end {
             return Ok(());
@@ -226,6 +232,11 @@ impl Connection {
         *self.tunnel.lock() = Some(tunnel);
         response.map(|body| Held::new(body, None))
     }
+}
+
+/// Polls a future only when it was woken, and not with every request of its connection.
+pub(super) async fn when_woken<F: Future>(future: F) -> F::Output {
+    FuturesUnordered::from_iter([future]).select_next_some().await
 }
 
 fn reject((status, text): Rejection, version: Version) -> Response<ResponseBody> {

@@ -55,7 +55,7 @@ use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
-use self::connection::{Destination, Server};
+use self::connection::{Destination, Server, when_woken};
 use self::http::Requests;
 use self::route::Route;
 use self::routes::{AccessLog, Router, Routes};
@@ -368,8 +368,7 @@ impl Entrance {
         mut led: Pin<Box<impl Future<Output = ()> + Send + 'static>>,
         permit: impl Send + 'static,
     ) -> impl Future<Output = ()> + Send + 'static {
-        // This is polled with every request, and a child token has a mutex of its own.
-        let cut = self.cut.child_token().cancelled_owned();
+        let cut = when_woken(self.cut.clone().cancelled_owned());
         async move {
             tokio::select! { biased; () = led.as_mut() => {}, () = cut => {} }
             drop(permit);

@@ -43,6 +43,8 @@ use crate::host::http::whole_body;
 use crate::host::task::Task;
 
 const ENV_PATH: &str = "/.well-known/skep/env.json";
+/// The headers of a file without rules.
+const HEADERS_MAX: usize = 9;
 const NOT_FOUND_PATH: &str = "/404.html";
 /// The environment may hold passwords, so only a variable that is named as public is served.
 const PUBLIC_PREFIX: &str = "PUBLIC_";
@@ -131,7 +133,7 @@ impl Site {
         let named = self.find(parts.uri.path()).await?;
         let mut paths = vec![request.path.clone()];
         if let Content::File(name, _) = &named {
-            paths.extend(spellings(name));
+            paths.extend(self.spellings(name));
         }
         let mut visit = Visit { parts, request, headers: Headers::new(), is_private: false };
         if let Some(refusal) = self.refusal(&mut visit, &paths).await {
@@ -201,7 +203,7 @@ impl Site {
             return self.not_found(visit).await;
         };
         for name in asset.names(&name) {
-            if let Some(refusal) = self.refusal(visit, &spellings(name)).await {
+            if let Some(refusal) = self.refusal(visit, &self.spellings(name)).await {
                 return Ok(refusal);
             }
             if let Some(Action::Serve(status, path)) = self.rules.withheld(&visit.request, name) {
@@ -236,7 +238,7 @@ impl Site {
                 let withheld = self.rules.withheld(&visit.request, name);
                 is_allowed &= withheld
                     .is_none_or(|it| matches!(it, Action::Serve(_, to) if to == path))
-                    && self.refusal(visit, &spellings(name)).await.is_none();
+                    && self.refusal(visit, &self.spellings(name)).await.is_none();
             }
             if is_allowed {
                 response = self.send(visit.parts, asset, code, Encoding::Negotiated)?;
@@ -266,10 +268,15 @@ impl Site {
         Some(response)
     }
 
+    /// The paths under which a rule may name a file.
+    fn spellings(&self, name: &str) -> Vec<String> {
+        if self.rules.is_empty() { Vec::new() } else { spellings(name) }
+    }
+
     /// What a URL's path names.
     async fn find(&self, path: &str) -> io::Result<Content> {
         let Some(path) = file_path(path) else { return Ok(Content::Nothing) };
-        for name in [path.clone(), format!("{path}.html")] {
+        for name in ["", ".html"].into_iter().map(|suffix| [&path, suffix].concat()) {
             if let Some(asset) = self.asset(&name).await? {
                 return Ok(Content::File(name, asset));
             }
@@ -301,14 +308,16 @@ impl Site {
             && accepts_gzip(&request.headers);
         let gzip = asset.gzip.clone().filter(|_| compresses);
         let size = gzip.as_ref().map_or(asset.size, |gzip| gzip.len() as u64);
-        let mut head = Response::builder()
+        let mut head = Response::builder();
+        head.headers_mut().into_iter().for_each(|headers| headers.reserve(HEADERS_MAX));
+        let mut head = head
             .status(status)
             .header(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"))
             .header(header::VARY, HeaderValue::from_static("accept-encoding"));
         let mut selection = Selection::Whole;
         // Conditions and ranges do not apply to an error page.
         if status.is_success() {
-            let tag = format!("\"{}{}\"", asset.hash, if gzip.is_some() { "-gzip" } else { "" });
+            let tag = ["\"", &asset.hash, if gzip.is_some() { "-gzip\"" } else { "\"" }].concat();
             selection = select(request, &tag, size);
             head = head.header(header::ETAG, tag).header(header::ACCEPT_RANGES, "bytes");
         }
