@@ -83,6 +83,25 @@ static JSValue latin1_character(JSContext *ctx, uint8_t code) {
   return js_dup(JS_MKPTR(JS_TAG_STRING, strings[code]));
 }
 
+// Takes `string` if it is ASCII. Otherwise returns `undefined`.
+static JSValue convert_ascii_case(JSContext *ctx, JSValue string, bool to_lower) {
+  JSString *text = JS_VALUE_GET_STRING(string);
+  if (text->is_wide_char) return JS_UNDEFINED;
+  const uint8_t *bytes = str8(text), first = to_lower ? 'A' : 'a';
+  uint32_t length = text->len, at = 0, all = 0;
+  while (at < length && bytes[at] < 0x80 && (uint8_t)(bytes[at] - first) >= 26) at++;
+  if (at == length) return string;
+  if (bytes[at] >= 0x80) return JS_UNDEFINED;
+  JSValue result = js_new_string8_len(ctx, (const char *)bytes, length);
+  if (JS_IsException(result)) return JS_FreeValue(ctx, string), result;
+  for (uint8_t *letters = str8(JS_VALUE_GET_STRING(result)); at < length; at++) {
+    all |= letters[at];
+    if ((uint8_t)(letters[at] - first) < 26) letters[at] ^= 'a' - 'A';
+  }
+  JS_FreeValue(ctx, all < 0x80 ? string : result);
+  return all < 0x80 ? result : JS_UNDEFINED;
+}
+
 static struct Compiled {
   JSString *pattern, *bytecode;
   int flags;

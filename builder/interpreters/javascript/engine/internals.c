@@ -27,15 +27,16 @@ typedef volatile struct {
   struct JSVarRef **captured;
   struct JSStackFrame *frame;
   JSContext *ctx;
-  JSValue self;
+  JSValue self, new_target;
   // Makes the frame of `JS_CallInternal` 240 bytes, as `RESERVE_FRAME` would.
-  uint64_t reserved, also_reserved;
+  uint64_t reserved;
 } Cursor;
 
 // A value that is returned is on the stack.
 typedef enum { UNHANDLED, THROWN, RETURNED, RETURNED_VALUE } Outcome;
 
 struct JSFunctionBytecode;
+struct JSONStringifyContext;
 struct JSString;
 static Outcome run_common_opcodes(Cursor *cursor);
 // Each inlined copy would enlarge the frame of `JS_CallInternal`, and so limit recursion.
@@ -65,6 +66,10 @@ static bool has_standard_exec(JSContext *ctx, JSValueConst regexp);
 static uint32_t next_separator(JSContext *ctx, JSValueConst splitter, struct JSString *text,
                                uint32_t from);
 static JSValue standard_flags(JSContext *ctx, JSValueConst regexp);
+static JSValue convert_ascii_case(JSContext *ctx, JSValue string, bool to_lower);
+static bool is_ordinary_json(JSContext *ctx, struct JSONStringifyContext *state,
+                             JSValueConst value);
+static int write_ordinary_json(JSContext *ctx, struct JSONStringifyContext *state, JSValue value);
 // In place of the number of arguments, it makes `exec` return `true` for a match.
 #define WITHOUT_RESULT -1
 
@@ -82,6 +87,7 @@ static JSValue standard_flags(JSContext *ctx, JSValueConst regexp);
 #include "collector.h"
 #include "opcodes.h"
 #include "builtins.h"
+#include "json.h"
 #include "traces.h"
 
 #define DAY_MILLISECONDS 86400000.0

@@ -5,6 +5,7 @@
 // single loop, and keeps little across calls.
 //
 // Each case has the whole effect of QuickJS's, or changes nothing and leaves the opcode to QuickJS.
+// Some go on to the opcodes that usually follow, as `dup` does in `a && b`.
 
 #define TAG JS_VALUE_GET_TAG
 #define INT JS_VALUE_GET_INT
@@ -120,7 +121,22 @@ INLINE JSAtom symbol_atom(JSValue key) {
                                                                                : 0;
 }
 
-// This and the next return -1 to leave the decision to QuickJS.
+INLINE bool starts_with_digit(JSString *text) { return text->len && is_digit(string_get(text, 0)); }
+
+// The atom of a string that already is one, as each in the source is. Otherwise 0.
+static no_inline JSAtom string_atom(JSRuntime *rt, JSValue key) {
+  JSString *text = JS_VALUE_GET_STRING(key);
+  if (TAG(key) != JS_TAG_STRING || text->atom_type != JS_ATOM_TYPE_STRING) return 0;
+  return starts_with_digit(text) ? 0 : js_get_atom_index(rt, text);
+}
+
+// This and the next two return -1 to leave the decision to QuickJS.
+INLINE int truth_of(JSValue value) {
+  if ((uint32_t)TAG(value) <= JS_TAG_UNDEFINED) return INT(value) != 0;
+  if (TAG(value) == JS_TAG_STRING) return JS_VALUE_GET_STRING(value)->len != 0;
+  return TAG(value) == JS_TAG_OBJECT ? true : -1;
+}
+
 INLINE int take_truth(JSValue value) {
   if ((uint32_t)TAG(value) <= JS_TAG_UNDEFINED) return INT(value) != 0;
   if ((TAG(value) != JS_TAG_OBJECT && TAG(value) != JS_TAG_STRING) || !release(value)) return -1;
@@ -129,14 +145,18 @@ INLINE int take_truth(JSValue value) {
 
 INLINE int strictly_equals(JSValue left, JSValue right) {
   int tag = TAG(right);
-  bool is_unique = tag == JS_TAG_OBJECT || (tag >= JS_TAG_BOOL && tag <= JS_TAG_UNDEFINED);
+  bool is_unique = tag == JS_TAG_OBJECT || (tag >= JS_TAG_BOOL && tag <= JS_TAG_UNDEFINED) ||
+                   tag == JS_TAG_SYMBOL;
   if (is_unique || JS_VALUE_IS_BOTH_INT(left, right)) return left == right;
-  if (tag != JS_TAG_STRING || TAG(left) != JS_TAG_STRING) return -1;
+  if (tag != JS_TAG_STRING || TAG(left) == JS_TAG_STRING_ROPE) return -1;
+  if (TAG(left) != JS_TAG_STRING) return false;
   if (left == right) return true;
   JSString *a = JS_VALUE_GET_STRING(left), *b = JS_VALUE_GET_STRING(right);
   bool are_atoms = a->atom_type == JS_ATOM_TYPE_STRING && b->atom_type == JS_ATOM_TYPE_STRING;
   return are_atoms || a->len != b->len ? false : -1;
 }
+
+INLINE bool is_nullish(JSValue value) { return JS_IsUndefined(value) || JS_IsNull(value); }
 
 INLINE bool is_number(JSValue value) {
   return TAG(value) == JS_TAG_INT || JS_TAG_IS_FLOAT64(TAG(value));
@@ -179,13 +199,32 @@ static no_inline JSValue *call_on_stack(JSContext *ctx, JSValue *sp, int count, 
   return first + 1;
 }
 
+// Like `call_on_stack`, for a constructor and `new.target`.
+static no_inline JSValue *construct_on_stack(JSContext *ctx, JSValue *sp, int count) {
+  JSValue *first = sp - count - 2;
+  JSValue result = JS_CallConstructorInternal(ctx, first[0], first[1], count, first + 2, 0);
+  if (JS_IsException(result)) return NULL;
+#pragma nounroll
+  for (JSValue *value = first; value < sp; value++) JS_FreeValue(ctx, *value);
+  *first = result;
+  return first + 1;
+}
+
 // These keep their loops out of `run_common_opcodes`.
 static no_inline JSValue get_global(JSContext *ctx, JSAtom name) {
   return JS_GetGlobalVar(ctx, name, true);
 }
 static no_inline JSValue new_object(JSContext *ctx) { return JS_NewObject(ctx); }
-static no_inline JSValue new_closure(JSContext *ctx, JSValue code, JSVarRef **captured) {
-  return js_closure(ctx, code, captured, ctx->rt->current_stack_frame);
+static no_inline JSValue new_array(JSContext *ctx, int count, JSValue *values) {
+  return JS_NewArrayFrom(ctx, count, values);
+}
+static no_inline bool replace_by_property(JSContext *ctx, JSValue *owner, JSAtom name) {
+  JSValue value = JS_GetProperty(ctx, *owner, name);
+  if (!JS_IsException(value)) set_value(ctx, owner, value);
+  return !JS_IsException(value);
+}
+static no_inline bool test_instance(JSContext *ctx, JSValue *sp) {
+  return !js_operator_instanceof(ctx, sp);
 }
 static no_inline JSAtom type_of(JSContext *ctx, JSValue value) {
   return js_operator_typeof(ctx, value);
@@ -196,6 +235,30 @@ static no_inline bool put_field(JSContext *ctx, JSValue *sp, JSAtom name) {
   int status = JS_SetPropertyInternal2(ctx, sp[0], name, sp[1], sp[0], JS_PROP_THROW_STRICT);
   JS_FreeValue(ctx, sp[0]);
   return status >= 0;
+}
+
+// The same with a key between them, which keeps `name` alive.
+static no_inline bool put_keyed(JSContext *ctx, JSValue *sp, JSAtom name) {
+  int status = JS_SetPropertyInternal2(ctx, sp[0], name, sp[2], sp[0], JS_PROP_THROW_STRICT);
+  JS_FreeValue(ctx, sp[0]);
+  JS_FreeValue(ctx, sp[1]);
+  return status >= 0;
+}
+
+// Takes the name and the value, which are above the stack's end.
+static no_inline bool define_private(JSContext *ctx, JSValue *sp) {
+  int status = JS_DefinePrivateField(ctx, sp[-1], sp[0], sp[1]);
+  JS_FreeValue(ctx, sp[0]);
+  return status >= 0;
+}
+
+// Without a reference.
+INLINE JSValue special_object(Cursor *cursor, int kind) {
+  if (kind == OP_SPECIAL_OBJECT_NEW_TARGET) return cursor->new_target;
+  JSValue function = cursor->frame->cur_func;
+  if (kind == OP_SPECIAL_OBJECT_THIS_FUNC) return function;
+  JSObject *home = JS_VALUE_GET_OBJ(function)->u.func.home_object;
+  return kind == OP_SPECIAL_OBJECT_HOME_OBJECT && home ? JS_MKPTR(JS_TAG_OBJECT, home) : UNKNOWN;
 }
 
 // clang-format off
@@ -234,6 +297,11 @@ static no_inline bool put_field(JSContext *ctx, JSValue *sp, JSAtom name) {
 #define STEP(of, limit) NEED(TAG(of) == JS_TAG_INT && (number = INT(of)) != (limit))
 #define TEST(condition) { truth = (condition); NEED(release(sp[-1])); goto decided; }
 #define FIND(owner, name) NEED((AWAY(value = search_value(cursor->ctx, owner, name)), value != UNKNOWN))
+#define NAME_OF(key) if (!(name = symbol_atom(key))) NEED((AWAY(name = string_atom(cursor->ctx->rt, key)), name))
+#define IS_STRING_ATOM(atom) (!__JS_AtomIsTaggedInt(atom) && cursor->ctx->rt->atom_array[atom]->atom_type == JS_ATOM_TYPE_STRING)
+#define STRING_OF(atom) JS_MKPTR(JS_TAG_STRING, cursor->ctx->rt->atom_array[atom])
+#define IS_SHORT_BRANCH(at) ((*(at) == OP_if_false8 || *(at) == OP_if_true8) && get_i8((at) + 1) > 0)
+#define UNINITIALIZE place = &cursor->locals[U16]; NEED(release(*place)); *place = JS_UNINITIALIZED; pc += 3
 #define U16 get_u16(pc + 1)
 #define U32 get_u32(pc + 1)
 
@@ -246,20 +314,34 @@ static no_inline bool put_field(JSContext *ctx, JSValue *sp, JSAtom name) {
   case OP_null: PUSH(1, JS_NULL) \
   case OP_push_false: PUSH(1, JS_FALSE) \
   case OP_push_true: PUSH(1, JS_TRUE) \
-  case OP_push_this: NEED(TAG(cursor->self) == JS_TAG_OBJECT); GET(1, cursor->self) \
-  case OP_push_atom_value: \
-    NEED(!__JS_AtomIsTaggedInt(U32) && cursor->ctx->rt->atom_array[U32]->atom_type == JS_ATOM_TYPE_STRING); \
-    GET(5, JS_MKPTR(JS_TAG_STRING, cursor->ctx->rt->atom_array[U32])) \
+  case OP_push_this: \
+    NEED(TAG(value = cursor->self) == JS_TAG_OBJECT); \
+    if (pc[1] != OP_put_loc0 || !JS_IsUndefined(*(place = cursor->locals))) GET(1, value) \
+    *place = js_dup(value); NEXT(2, 0) \
+  case OP_push_atom_value: NEED(IS_STRING_ATOM(U32)); GET(5, STRING_OF(U32)) \
+  case OP_push_empty_string: GET(1, STRING_OF(JS_ATOM_empty_string)) \
+  case OP_special_object: NEED((value = special_object(cursor, pc[1])) != UNKNOWN); GET(2, value) \
   case OP_push_const8: GET(2, cursor->constants[pc[1]]) \
   case OP_typeof: \
     NEED(release(sp[-1])); AWAY(name = type_of(cursor->ctx, sp[-1])); sp--; \
-    GET(1, JS_MKPTR(JS_TAG_STRING, cursor->ctx->rt->atom_array[name])) \
+    GET(1, STRING_OF(name)) \
   case OP_to_propkey2: NEED(JS_IsObject(sp[-2]) && TAG(sp[-1]) == JS_TAG_INT); NEXT(1, 0) \
-  case OP_to_propkey: NEED(TAG(sp[-1]) == JS_TAG_INT || JS_IsSymbol(sp[-1])); NEXT(1, 0) \
-  case OP_dup: GET(1, sp[-1]) \
+  case OP_to_propkey: NEED(TAG(sp[-1]) == JS_TAG_INT || TAG(sp[-1]) == JS_TAG_STRING || JS_IsSymbol(sp[-1])); NEXT(1, 0) \
+  case OP_to_object: NEED(JS_IsObject(sp[-1])); NEXT(1, 0) \
+  case OP_dup: \
+    if (!IS_SHORT_BRANCH(pc + 1) || (truth = truth_of(sp[-1])) < 0) GET(1, sp[-1]) \
+    if (truth == (pc[1] == OP_if_true8)) FOLLOW(2, pc[2], 0) \
+    if (pc[3] == OP_drop && release(sp[-1])) FOLLOW(4, 0, -1) \
+    NEXT(3, 0) \
   case OP_drop: if (!release(sp[-1])) AWAY(JS_FreeValue(cursor->ctx, sp[-1])); NEXT(1, -1) \
   case OP_swap: value = sp[-1], sp[-1] = sp[-2], sp[-2] = value; NEXT(1, 0) \
-  case OP_insert2: value = sp[-1], sp[-1] = sp[-2], sp[-2] = value; GET(1, value)
+  case OP_insert2: value = sp[-1], sp[-1] = sp[-2], sp[-2] = value; GET(1, value) \
+  case OP_insert3: value = sp[-1], sp[-1] = sp[-2], sp[-2] = sp[-3], sp[-3] = value; GET(1, value) \
+  case OP_nip: NEED(release(sp[-2])); sp[-2] = sp[-1]; NEXT(1, -1) \
+  case OP_catch: \
+    number = pc + 1 + U32 - JS_VALUE_GET_OBJ(cursor->frame->cur_func)->u.func.function_bytecode->byte_code_buf; \
+    PUSH(5, JS_MKVAL(JS_TAG_CATCH_OFFSET, number)) \
+  case OP_nip_catch: NEED(TAG(sp[-2]) == JS_TAG_CATCH_OFFSET); sp[-2] = sp[-1]; NEXT(1, -1)
 
 #define VARIABLE_CASES \
   case OP_get_loc0 ... OP_get_loc3: GET(1, cursor->locals[*pc - OP_get_loc0]) \
@@ -271,11 +353,19 @@ static no_inline bool put_field(JSContext *ctx, JSValue *sp, JSAtom name) {
   case OP_get_loc0_loc1: sp[0] = js_dup(cursor->locals[0]), sp[1] = js_dup(cursor->locals[1]); NEXT(1, 2) \
   case OP_get_loc_check: GET_CHECKED(cursor->locals[U16]) \
   case OP_put_loc_check: NEED(!JS_IsUninitialized(cursor->locals[U16])); PUT(3, cursor->locals[U16]) \
-  case OP_set_loc_uninitialized: place = &cursor->locals[U16]; NEED(release(*place)); *place = JS_UNINITIALIZED; NEXT(3, 0) \
+  case OP_put_loc_check_init: NEED(JS_IsUninitialized(cursor->locals[U16])); PUT(3, cursor->locals[U16]) \
+  case OP_set_loc_uninitialized: \
+    UNINITIALIZE; if (*pc != OP_set_loc_uninitialized) continue; \
+    UNINITIALIZE; if (*pc != OP_set_loc_uninitialized) continue; \
+    UNINITIALIZE; continue; \
   case OP_get_arg0 ... OP_get_arg3: GET(1, cursor->arguments[*pc - OP_get_arg0]) \
   case OP_put_arg0 ... OP_put_arg3: PUT(1, cursor->arguments[*pc - OP_put_arg0]) \
+  case OP_set_arg0 ... OP_set_arg3: SET(1, cursor->arguments[*pc - OP_set_arg0]) \
   case OP_get_arg: GET(3, cursor->arguments[U16]) \
   case OP_get_var_ref0 ... OP_get_var_ref3: GET(1, *cursor->captured[*pc - OP_get_var_ref0]->pvalue) \
+  case OP_put_var_ref0 ... OP_put_var_ref3: PUT(1, *cursor->captured[*pc - OP_put_var_ref0]->pvalue) \
+  case OP_put_var_ref_check: \
+    NEED(!JS_IsUninitialized(*cursor->captured[U16]->pvalue)); PUT(3, *cursor->captured[U16]->pvalue) \
   case OP_get_var_ref: GET(3, *cursor->captured[U16]->pvalue) \
   case OP_get_var_ref_check: GET_CHECKED(*cursor->captured[U16]->pvalue)
 
@@ -305,9 +395,12 @@ static no_inline bool put_field(JSContext *ctx, JSValue *sp, JSAtom name) {
 #define CALL_CASES \
   case OP_call0 ... OP_call3: CALL(1, *pc - OP_call0, 0); continue; \
   case OP_call: CALL(3, U16, 0); continue; \
-  case OP_call_method: CALL(3, U16, 1); continue; \
+  case OP_call_method: CALL(3, U16, 1); if (*pc == OP_drop && release(sp[-1])) FOLLOW(1, 0, -1) continue; \
   case OP_tail_call: CALL(3, U16, 0); STOP(RETURNED_VALUE) \
   case OP_tail_call_method: CALL(3, U16, 1); STOP(RETURNED_VALUE) \
+  case OP_call_constructor: number = U16; PASS(3); CHECK(place = construct_on_stack(cursor->ctx, sp, number)); sp = place; continue; \
+  case OP_check_ctor: NEED(!JS_IsUndefined(cursor->new_target)); NEXT(1, 0) \
+  case OP_instanceof: PASS(1); CHECK(test_instance(cursor->ctx, sp)); NEXT(0, -1) \
   case OP_return: STOP(RETURNED_VALUE) \
   case OP_return_undef: STOP(RETURNED) \
   case OP_get_var: name = U32; PASS(5); CHECK(!JS_IsException(value = get_global(cursor->ctx, name))); PUSH(0, value) \
@@ -315,6 +408,14 @@ static no_inline bool put_field(JSContext *ctx, JSValue *sp, JSAtom name) {
   case OP_fclosure8: \
     value = js_dup(cursor->constants[pc[1]]); pc += 2; \
     CHECK(!JS_IsException(value = new_closure(cursor->ctx, value, cursor->captured))); PUSH(0, value) \
+  case OP_set_name: \
+    place = probe(sp[-1], JS_ATOM_name, JS_PROP_TMASK | JS_PROP_C_W_E, JS_PROP_CONFIGURABLE); \
+    NEED(place && *place == STRING_OF(JS_ATOM_empty_string) && U32 && IS_STRING_ATOM(U32) && release(*place)); \
+    *place = js_dup(STRING_OF(U32)); NEXT(5, 0) \
+  case OP_array_from: \
+    number = U16; pc += 3; sp -= number; \
+    CHECK(!JS_IsException(value = new_array(cursor->ctx, number, sp))); PUSH(0, value) \
+  case OP_define_private_field: pc++; sp -= 2; CHECK(define_private(cursor->ctx, sp)); continue; \
   case OP_define_field: \
     name = U32; pc += 5; sp--; \
     CHECK(JS_DefinePropertyValue(cursor->ctx, sp[-1], name, *sp, JS_PROP_C_W_E | JS_PROP_THROW) >= 0); \
@@ -328,8 +429,35 @@ static no_inline bool put_field(JSContext *ctx, JSValue *sp, JSAtom name) {
   case OP_gte: COMPARE(>=) \
   case OP_is_undefined: TEST(JS_IsUndefined(sp[-1])) \
   case OP_is_null: TEST(JS_IsNull(sp[-1])) \
-  case OP_is_undefined_or_null: TEST(JS_IsUndefined(sp[-1]) || JS_IsNull(sp[-1])) \
+  case OP_is_undefined_or_null: TEST(is_nullish(sp[-1])) \
   case OP_lnot: NEED((truth = take_truth(sp[-1])) >= 0); truth = !truth; goto decided;
+
+#define PUT_CASES \
+  case OP_put_field: \
+    if ((place = find_place(sp[-2], U32)) && release_both(sp[-2], *place)) { \
+      *place = sp[-1]; \
+      NEXT(5, -2) \
+    } \
+    name = U32, PASS(5), sp -= 2; \
+    CHECK(put_field(cursor->ctx, sp, name)); \
+    continue; \
+  case OP_put_array_el: \
+    NEED(JS_IsObject(sp[-3]) && !is_last_reference(sp[-3])); \
+    if (TAG(sp[-2]) != JS_TAG_INT) { \
+      NAME_OF(sp[-2]); \
+      PASS(1), sp -= 3; \
+      CHECK(put_keyed(cursor->ctx, sp, name)); \
+      continue; \
+    } \
+    NEED(put_element(JS_VALUE_GET_OBJ(sp[-3]), INT(sp[-2]), sp[-1])); \
+    release(sp[-3]); \
+    NEXT(1, -3) \
+  case OP_put_private_field: \
+    NEED((name = symbol_atom(sp[-1])) && (place = find_place(sp[-3], name))); \
+    NEED(!is_last_reference(sp[-1]) && *place != sp[-1] && release_both(sp[-3], *place)); \
+    release(sp[-1]); \
+    *place = sp[-2]; \
+    NEXT(1, -3)
 
 static no_inline Outcome run_common_opcodes(Cursor *cursor) {
   uint8_t *pc = cursor->pc;
@@ -339,11 +467,15 @@ static no_inline Outcome run_common_opcodes(Cursor *cursor) {
     JSAtom name;
     int number, truth;
     switch (*pc) {
-    STACK_CASES VARIABLE_CASES NUMBER_CASES JUMP_CASES CALL_CASES TEST_CASES
+    STACK_CASES VARIABLE_CASES NUMBER_CASES JUMP_CASES CALL_CASES TEST_CASES PUT_CASES
     case OP_get_field:
       if ((place = probe(sp[-1], U32, JS_PROP_TMASK, 0))) value = *place;
-      else FIND(sp[-1], U32);
-      NEED(release(sp[-1]));
+      else AWAY(value = search_value(cursor->ctx, sp[-1], U32));
+      if (unlikely(value == UNKNOWN || !release(sp[-1]))) {
+        name = U32, PASS(5);
+        CHECK(replace_by_property(cursor->ctx, sp - 1, name));
+        continue;
+      }
       sp[-1] = js_dup(value);
       NEXT(5, 0)
     case OP_get_field2: FIND(sp[-1], U32); GET(5, value)
@@ -352,40 +484,37 @@ static no_inline Outcome run_common_opcodes(Cursor *cursor) {
       NEED(release(sp[-1]));
       sp[-1] = js_dup(value);
       NEXT(1, 0)
-    case OP_put_field:
-      if ((place = find_place(sp[-2], U32)) && release_both(sp[-2], *place)) {
-        *place = sp[-1];
-        NEXT(5, -2)
-      }
-      name = U32, PASS(5), sp -= 2;
-      CHECK(put_field(cursor->ctx, sp, name));
-      continue;
-    case OP_put_array_el:
-      NEED(JS_IsObject(sp[-3]) && TAG(sp[-2]) == JS_TAG_INT && !is_last_reference(sp[-3]));
-      NEED(put_element(JS_VALUE_GET_OBJ(sp[-3]), INT(sp[-2]), sp[-1]));
-      release(sp[-3]);
-      NEXT(1, -3)
     case OP_get_private_field:
       NEED((name = symbol_atom(sp[-1])) && (place = find_place(sp[-2], name)));
       value = *place;
       goto found;
     case OP_get_array_el:
       if (TAG(sp[-1]) == JS_TAG_INT && find_element(sp[-2], INT(sp[-1]), &value)) goto found;
-      NEED(name = symbol_atom(sp[-1]));
+      NAME_OF(sp[-1]);
       FIND(sp[-2], name);
     found:
       NEED(release_both(sp[-2], sp[-1]));
       sp[-2] = js_dup(value);
       NEXT(1, -1)
+    case OP_eq:
+    case OP_neq:
+      if (is_nullish(sp[-1])) {
+        truth = is_nullish(sp[-2]) ^ (*pc == OP_neq);
+        NEED(release(sp[-2]));
+        sp--;
+        goto decided;
+      }
+      NEED(TAG(sp[-2]) == TAG(sp[-1]));
+      __attribute__((fallthrough));
     case OP_strict_eq:
     case OP_strict_neq:
       NEED((truth = strictly_equals(sp[-2], sp[-1])) >= 0 && release_both(sp[-2], sp[-1]));
-      truth ^= *pc == OP_strict_neq;
+      truth ^= *pc == OP_strict_neq || *pc == OP_neq;
       sp--;
     decided:
       // A forward branch usually follows, and then needs no turn of the loop.
-      if (pc[1] == OP_if_false8 && get_i8(pc + 2) > 0) {
-        if (truth) NEXT(3, -1) else FOLLOW(2, pc[2], -1)
+      if (IS_SHORT_BRANCH(pc + 1)) {
+        if (truth != (pc[1] == OP_if_true8)) NEXT(3, -1) else FOLLOW(2, pc[2], -1)
       }
       sp[-1] = js_bool(truth);
       NEXT(1, 0)

@@ -67,6 +67,25 @@ module.exports = {
         return this.a;
       },
     }).a,
+  "recursion through a setter": () =>
+    Object.assign(
+      {
+        set a(key) {
+          this[key] = key;
+        },
+      },
+      { a: "a" },
+    ),
+  "recursion through instanceof": () =>
+    0 instanceof
+    {
+      [Symbol.hasInstance](value) {
+        return value instanceof this;
+      },
+    },
+  "recursion through toJSON": survives(function again() {
+    return JSON.stringify({ a: [{ toJSON: again }] });
+  }),
   "recursion through a callback": function again() {
     return [1].map(again);
   },
@@ -102,6 +121,7 @@ module.exports = {
     JSON.parse(`${'{"a":'.repeat(DEEP)}0${"}".repeat(DEEP)}`, (_, it) => it),
   ),
   "deep JSON.stringify": survives(() => JSON.stringify(nested((it) => [it]))),
+  "deep JSON.stringify of objects": survives(() => JSON.stringify(nested((it) => ({ it })))),
   "JSON with 1,000 levels": () =>
     JSON.stringify(JSON.parse("[".repeat(1000) + "]".repeat(1000))).length,
   "deep flat": survives(() => nested((it) => [it]).flat(Infinity)),

@@ -1,6 +1,7 @@
-// The edges of the engine's own fast paths: opcodes.h, objects.h, collector.h, copies.h and bytes.c.
+// The edges of the engine's own fast paths: opcodes.h, objects.h, collector.h, copies.h, json.h and bytes.c.
 
 const { createHash } = require("node:crypto");
+const vm = require("node:vm");
 
 const NUMBERS = [0, -0, 1, -1, 31, 32, 255, 65536, 2 ** 31 - 1, -(2 ** 31), 2 ** 31, 0.5, NaN];
 const VALUES = [...NUMBERS, "", "1", "a", "b", "ab".slice(0, 1), true, false, null, undefined];
@@ -34,7 +35,7 @@ function owners() {
 
 module.exports = {
   "operators on each kind of value": () =>
-    "+ - * & | ^ << >> >>> < <= > >= === !=="
+    "+ - * & | ^ << >> >>> < <= > >= === !== == != instanceof"
       .split(" ")
       .map((it) => table(`return a ${it} b`) + table(`if (a ${it} b) return 1`)),
   "tests and steps of one value": () =>
@@ -47,6 +48,78 @@ module.exports = {
       ...["return [a.x, a.Infinity, a.length, a[b]]", "var { 5: c, '-0': d } = a; return [c, d]"],
       ...["a.x = 3; return a.x", "a[b] = 300; return a[b]", "a.length = 0; return a[0]"],
     ].map((body) => table(body, owners(), [0, 1, 5, -1, Symbol.toStringTag])),
+  "keys that are strings or symbols": () =>
+    ["return a[b]", "a[b] = 3; return a[b]", "return [a[b] = 4, Object.keys(a)]"].map((body) =>
+      table(body, owners(), ["x", "y", "5", "-0", "Infinity", "length", "", Symbol.iterator]),
+    ),
+  "private fields and constructors": () =>
+    [
+      "class C { #x = a; static set(it) { it.#x = b; it.#x = it; return it.#x === it } } return C.set(new C())",
+      "class C { #x; static set(it) { it.#x = b } } return C.set(a)",
+      "class C extends function () { return a } { #x = b; static x(it) { return it.#x } } return C.x(new C())",
+      "class C extends Object { constructor() { super(); if (a) super(); this.x = b } } return new C().x",
+      "class C { constructor() { this.x = new.target.name } } return a ? C() : new (class D extends C {})().x",
+      "return ({ __proto__: { x: a }, get x() { return super.x } }).x",
+      "const set = () => (c = a); if (b) set(); let c; set(); return c",
+      "for (const it of [a]) try { return new it(b) && 1 } catch { return 2 } finally { if (b) return 3 }",
+    ].map((body) => table(body, [0, 1, {}, Array, () => 1], [0, "b"])),
+  "the properties of new closures"() {
+    const create = `(() => {
+      "use strict";
+      const arrow = (a, b) => [a, b], ordinary = function (a) { return a; };
+      const waiting = async () => 1, { 5: digit = () => 1, "": empty } = { "": () => 1 };
+      return [arrow, ordinary, waiting, digit, empty, function* named() {}, { method() {} }.method];
+    })()`;
+    const [here, other] = [() => (0, eval)(create), () => vm.runInNewContext(create)];
+    const describe = (it) => [
+      ...[Reflect.ownKeys(it).join(), it.name, it.length, it instanceof Function],
+      ...[it.prototype?.constructor === it, outcome(() => typeof new it())],
+      Object.values(Object.getOwnPropertyDescriptor(it, "name")).join(),
+    ];
+    here().forEach((it) => delete it.name);
+    return [here, here, other, here].map((all) => all().map(describe).join(";"));
+  },
+  "changes of case": () =>
+    table(
+      "return a[b]()",
+      ["", "abc", "ABC", "@AZ[`az{", "Content-Type", "aÀ", "Aà", "àA", "ÿµß", "AΣ", "a€"],
+      ["toLowerCase", "toUpperCase"],
+    ),
+  "arrays that grow by definition": () =>
+    [[], [1], Object.freeze([1]), Object.defineProperty([1], "length", { writable: false })].map(
+      (target) => {
+        const constructor = { [Symbol.species]: Object.bind(null, target) };
+        const source = Object.assign([5, 6, 7], { constructor });
+        return outcome(() => source.map((it) => it));
+      },
+    ),
+  "JSON of each kind of member"() {
+    const withKey = { toJSON: (key) => `${typeof key} ${key}` };
+    const cycle = { list: [] };
+    cycle.list.push(cycle);
+    const members = [
+      ...[...VALUES, withKey, cycle, new Date(0), Object(1), Object("a"), new Map(), Array(2)],
+      ...['"', "\\", "a\n", "é\x7f", "€", "😀", "\ud83d", "ab".repeat(300) + "c".repeat(9000)],
+      ...[Buffer.of(1), new Proxy([1], {}), { b: 1, 2: 2, 1: 3, 4294967294: 4, "01": 5 }],
+      ...[{ b: 1, 4294967294: 2 }, { [Symbol.iterator]: 1, '"': 2, "€": 3 }, Object.create(null)],
+      ...[Object.create({ inherited: 1 }, { hidden: { value: 1 } }), Object.create(withKey)],
+    ];
+    return ["[b, a, a]", "{ a, b, c: { a } }"].map((value) =>
+      table(`return JSON.stringify(${value})`, members, [undefined, "b"]),
+    );
+  },
+  "JSON of what changes meanwhile": () =>
+    ["delete it.c", "it.d = it.c = 4", "list.length = 1", "list.push(3)", "throw new URIError()"].map(
+      (change) =>
+        table(
+          `const change = () => { ${change}; return 0 };
+           const it = { get a() { return a && change() }, b: { toJSON: change }, c: 3 };
+           const list = [it, 2];
+           return JSON.stringify(list)`,
+          [true, false],
+          [0],
+        ),
+    ),
   "objects that begin with the same properties"() {
     const changes = [
       (it) => delete it.p1,
