@@ -28,6 +28,7 @@ const routes: Record<string, Route> = {
       () => database().execute("SELECT ?", 2n ** 63n),
       () => database().execute("SELECT hex(?) AS text", "\ud800")[0].text,
     ),
+  "/rewrapped": () => new Response("whole").body,
   "/store": () => {
     store().set("count", `${Number(store().get("count") ?? 0) + 1}`);
     return database().transaction(({ execute }) =>

@@ -226,6 +226,8 @@ fn the_manuals_app_and_web_standards_work_in_javascript() -> Result<()> {
     let outcomes = "TypeError,TypeError,TypeError,RangeError,EFBFBD";
     assert_eq!(http::get(port, "/invalid")?.body.trim(), outcomes);
     assert_eq!(http::get(port, "/recurse")?.body.trim(), "2000");
+    let rewrapped = shell(&daemon, &format!("curl -si http://127.0.0.1:{port}/rewrapped"))?;
+    ensure!(rewrapped.contains("content-length: 5") && rewrapped.ends_with("whole"), "{rewrapped}");
     let upload = format!("printf hello | curl --silent -F file=@- http://127.0.0.1:{port}/form");
     assert_eq!(shell(&daemon, &upload)?, "hello");
     daemon.skep(&["service", "rm", "app"])?.ok()?;

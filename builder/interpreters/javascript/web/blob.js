@@ -50,15 +50,20 @@ export class Blob {
   }
 
   stream() {
-    const chunks = pieces(this[CHUNKS]);
-    return new ReadableStream({
-      pull(controller) {
-        const { value } = chunks.next();
-        if (value) controller.enqueue(value.slice());
-        else controller.close();
-      },
-    });
+    return streamOfChunks(this[CHUNKS]);
   }
+}
+
+/** @param {Uint8Array[]} chunks which must not change */
+export function streamOfChunks(chunks) {
+  const rest = pieces(chunks);
+  return new ReadableStream({
+    pull(controller) {
+      const { value } = rest.next();
+      if (value) controller.enqueue(value.slice());
+      else controller.close();
+    },
+  });
 }
 
 export class File extends Blob {

@@ -1,6 +1,6 @@
 // The body of a `Request` or `Response`. It becomes a stream only if the app asks for one.
 
-import { Blob, blobOf, CHUNKS } from "./blob.js";
+import { Blob, blobOf, CHUNKS, streamOfChunks } from "./blob.js";
 import { concat, fromUtf8, isBinary, toUtf8, view } from "./bytes.js";
 import { decodeForm, encodeForm, FormData } from "./form.js";
 import { headersOf } from "./headers.js";
@@ -12,6 +12,8 @@ import { LIST } from "./pairs.js";
 export const CONTENT = Symbol("content");
 export const HEADERS = Symbol("headers");
 const USED = Symbol("used");
+/** @type {WeakMap<any, Uint8Array>} the bytes of the streams that `body` has created */
+const originals = new WeakMap();
 
 export class Body {
   /**
@@ -35,7 +37,8 @@ export class Body {
   get body() {
     const content = this[CONTENT];
     if (content === null || content instanceof ReadableStream) return content;
-    const stream = content instanceof Uint8Array ? blobOf([content]).stream() : streamOf(content);
+    const stream = content instanceof Uint8Array ? streamOfChunks([content]) : streamOf(content);
+    if (content instanceof Uint8Array) originals.set(stream, content);
     if (this[USED]) stream.getReader();
     return (this[CONTENT] = stream);
   }
@@ -127,6 +130,19 @@ export function take(body) {
   };
 }
 
+/**
+ * Like `take`, but an unread stream of known bytes gives those. Middleware changes a response's
+ * headers with `new Response(response.body, response)`.
+ * @param {Body} body
+ */
+export function takeWhole(body) {
+  const content = take(body);
+  const bytes = originals.get(body[CONTENT]);
+  if (!bytes) return content;
+  /** @type {Source} */ (content).cancel();
+  return bytes;
+}
+
 /** @param {Body} body @returns {Content | ReadableStream} content for a clone */
 export function duplicate(body) {
   requireUnused(body);
@@ -153,7 +169,8 @@ async function chunksOf(body) {
 async function bufferOf(body) {
   const content = take(body);
   if (content instanceof Uint8Array) return content.slice().buffer;
-  let [buffer, length] = [new ArrayBuffer(0), 0];
+  let buffer = new ArrayBuffer(0);
+  let length = 0;
   for (let chunk; (chunk = await content?.read()); length += chunk.length) {
     if (length + chunk.length > buffer.byteLength)
       buffer = buffer.transfer(length + (length >> 3) + chunk.length);

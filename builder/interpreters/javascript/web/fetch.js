@@ -4,7 +4,7 @@ import { STATUS_CODES } from "unenv/node/internal/http/constants";
 
 import { IncomingRequest, send } from "../host/http.js";
 import { aliasOf } from "../node/listener.js";
-import { Body, CONTENT, duplicate, fill, HEADERS, listOf, take } from "./body.js";
+import { Body, CONTENT, duplicate, fill, HEADERS, listOf, take, takeWhole } from "./body.js";
 import { Headers, headersOf, TOKEN } from "./headers.js";
 import { LIST } from "./pairs.js";
 import { normalize, urlOf } from "./url.js";
@@ -165,7 +165,7 @@ export function replyOf(response) {
   if (!(response instanceof Response) || !status) {
     throw new TypeError(`the fetch handler must return a Response with a status, got ${response}`);
   }
-  const body = take(response);
+  const body = takeWhole(response);
   // A subclass or the object itself may define its own `headers`.
   const isPlain = response.constructor === Response && !Object.hasOwn(response, "headers");
   const headers = isPlain ? listOf(response) : response.headers[LIST];

@@ -44,8 +44,11 @@ export function remove(pairs, name) {
  * @param {[string, any]} pair
  */
 export function replace(pairs, pair) {
-  const first = pairs[LIST].findIndex((other) => other[0] === pair[0]);
-  if (first < 0) return void pairs[LIST].push(pair);
-  remove(pairs, pair[0]);
+  const list = pairs[LIST];
+  const name = pair[0];
+  let first = 0;
+  while (first < list.length && list[first][0] !== name) first++;
+  if (first === list.length) return void list.push(pair);
+  remove(pairs, name);
   pairs[LIST].splice(first, 0, pair);
 }
