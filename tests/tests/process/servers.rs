@@ -212,8 +212,12 @@ fn a_server_is_one_program_with_websockets_and_sigterm_in_javascript() -> Result
     let missing = daemon.skep(&["service", "run", "app", "npm", "run", "seed"])?;
     let said = format!("{}{}", missing.stdout, missing.stderr);
     assert!(missing.code != 0 && said.contains("the image has no script seed"), "{missing:?}");
-    // One refused allocation fails alone, but a full memory ends the task.
     let server = Server { daemon: &daemon, name: "app", port };
+    for (path, events) in [("/unread", "finish"), ("/unread-watched", "finish,close")] {
+        assert_eq!(server.get(path)?, "unread");
+        assert_eq!(server.get("/history")?, format!("{events},false,true,true,true,false"));
+    }
+    // One refused allocation fails alone, but a full memory ends the task.
     assert_eq!((http::get(port, "/huge")?.status, server.get("/count")?.as_str()), (500, "1"));
     assert_eq!(http::get(port, "/leak")?.status, 500);
     wait_for("a new task", || server.get("/"), |count| count == "0")?;

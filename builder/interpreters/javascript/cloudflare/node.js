@@ -24,7 +24,7 @@ export async function handleAsNodeRequest(server, request) {
       release() {},
     },
     ...{ read: () => source.read(), cancel: () => source.cancel(), number: Symbol() },
-    headersWithHost: () => (headers.has("host") ? [...headers] : [["host", host], ...headers]),
+    rawHeaders: () => [...(headers.has("host") ? [] : ["host", host]), ...headers].flat(),
   };
   const reply = await dispatch(incoming);
   return Object.assign(new Response(null, reply), { [CONTENT]: reply.body });

@@ -37,16 +37,18 @@ const HASHES = new Map(
 );
 const ARGON2_MODES = ["argon2d", "argon2i", "argon2id"];
 
+/** @param {unknown} name */
+const plainName = (name) =>
+  String(name)
+    .toLowerCase()
+    .replace(/^(rsa-|ecdsa-with-)|withrsaencryption$/g, "")
+    .replace(/^(sha|shake|ripemd)-/, "$1")
+    .replace(/^(rmd160|ripemd)$/, "ripemd160")
+    .replace("/", "-");
+
 /** @param {string} name such as `sha256`, `SHA-256` or `RSA-SHA256` */
 export function hashOf(name) {
-  const plain = () =>
-    String(name)
-      .toLowerCase()
-      .replace(/^(rsa-|ecdsa-with-)|withrsaencryption$/g, "")
-      .replace(/^(sha|shake|ripemd)-/, "$1")
-      .replace(/^(rmd160|ripemd)$/, "ripemd160")
-      .replace("/", "-");
-  const hash = HASHES.get(name) ?? HASHES.get(plain());
+  const hash = HASHES.get(name) ?? HASHES.get(plainName(name));
   if (hash) return hash;
   const message = `the hash ${name} is not supported; use one of ${HASH_NAMES.join(", ")}`;
   throw coded("ERR_CRYPTO_INVALID_DIGEST", message, TypeError);

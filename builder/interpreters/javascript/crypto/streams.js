@@ -3,6 +3,7 @@
 import { Transform } from "node:stream";
 import { StringDecoder } from "node:string_decoder";
 
+import { defineLazily } from "../node/legacy.js";
 import { Cipher } from "./ciphers.js";
 import { Digest, hashOf, isExtendable } from "./hashes.js";
 import { asymmetricKey, secretOf } from "./key_objects.js";
@@ -18,19 +19,9 @@ class LazyTransform {
 }
 Object.setPrototypeOf(LazyTransform.prototype, Transform.prototype);
 for (const name of ["_readableState", "_writableState"]) {
-  Object.defineProperty(LazyTransform.prototype, name, {
-    get() {
-      Reflect.apply(Transform, this, [this._options]);
-      return this[name];
-    },
-    set(value) {
-      Object.defineProperty(this, name, {
-        value,
-        writable: true,
-        enumerable: true,
-        configurable: true,
-      });
-    },
+  defineLazily(LazyTransform.prototype, name, (stream) => {
+    Reflect.apply(Transform, stream, [stream._options]);
+    return stream[name];
   });
 }
 
@@ -68,7 +59,7 @@ class Digesting extends LazyTransform {
 
   /** @param {unknown} data @param {string} [encoding] */
   update(data, encoding) {
-    this._open().update(bytesOf(data, encoding));
+    this._open().update(data instanceof Uint8Array ? data : bytesOf(data, encoding));
     return this;
   }
 

@@ -192,6 +192,13 @@ export class IncomingRequest extends Incoming {
     if (!this.isAborted) console.error(error);
   }
 
+  /** @returns {string[]} each name, followed by its value */
+  rawHeaders() {
+    const raw = this.#head.slice(FIRST_HEADER - 2);
+    raw[0] = "host";
+    return raw;
+  }
+
   /** @returns {HeaderList} */
   headersWithHost() {
     /** @type {HeaderList} */

@@ -7,8 +7,11 @@ import { isCurrentTask, releaseTask, retainTask } from "skep:tasks";
 // An app may replace the global one, and the engine knows only its own.
 const { Promise } = globalThis;
 
-/** @returns {Promise<void>} resolves after all pending promise jobs */
-export const nextTurn = () => new Promise((resolve) => releaseTask(retainTask(), resolve));
+/** Releases a task. @param {number} task @returns {Promise<void>} resolves in it */
+const turnOf = (task) => new Promise((resolve) => releaseTask(task, resolve));
+
+/** Resolves after all pending promise jobs. */
+export const nextTurn = () => turnOf(retainTask());
 
 /** Keeps the current task alive. After `wake`, from any task, `woken` resolves in this one. */
 export function park() {
@@ -34,24 +37,14 @@ export function park() {
  */
 export function thenInThisTask(promise, onValue, onError) {
   const task = retainTask();
-  return new Promise((resolve, reject) => {
-    /** @param {(outcome: any) => R} handler @param {unknown} outcome */
-    const run = (handler, outcome) => {
-      try {
-        resolve(handler(outcome));
-      } catch (error) {
-        reject(error);
-      }
-    };
-    /** @type {typeof run} */
-    const resume = (handler, outcome) => {
-      if (!isCurrentTask(task)) return releaseTask(task, () => run(handler, outcome));
-      releaseTask(task);
-      run(handler, outcome);
-    };
-    Promise.resolve(promise).then(
-      (value) => resume(onValue, value),
-      (error) => resume(onError, error),
-    );
-  });
+  /** @param {(outcome: any) => R} handler @param {unknown} outcome */
+  const resume = (handler, outcome) => {
+    if (!isCurrentTask(task)) return turnOf(task).then(() => handler(outcome));
+    releaseTask(task);
+    return handler(outcome);
+  };
+  return Promise.resolve(promise).then(
+    (value) => resume(onValue, value),
+    (error) => resume(onError, error),
+  );
 }

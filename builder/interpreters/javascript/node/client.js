@@ -181,7 +181,7 @@ export class ClientRequest extends OutgoingMessage {
   #receive({ status, message }) {
     clearTimeout(this.#timer);
     if (this.destroyed) return message.cancel();
-    const response = new IncomingMessage(this.socket, message, message.headers);
+    const response = new IncomingMessage(this.socket, message, message.headers.flat());
     Object.assign(response, { statusCode: status, statusMessage: STATUS_CODES[status] });
     this.#respond(response.on("close", () => this.destroy()));
   }

@@ -174,7 +174,7 @@ const all = {
 };
 
 for (const name of [...Object.keys(streams), "ECDH"])
-  all[`create${name}`] = (/** @type {unknown[]} */ ...args) => new all[name](...args);
+  all[`create${name}`] = (/** @type {unknown[]} */ ...args) => Reflect.construct(all[name], args);
 
 for (const [name, work] of Object.entries({ ...blocking, ...either })) {
   all[name.replace(/Sync$/, "")] = (/** @type {any[]} */ ...args) => {

@@ -6,14 +6,15 @@ let adopted;
 
 /**
  * What a class extends in order to become `callable`.
- * @template T @param {T} Parent a function @returns {T}
+ * @template T
+ * @param {T} Parent a function @param {any} initialize called in its place @returns {T}
  */
-export function base(Parent) {
+export function base(Parent, initialize = Parent) {
   /** @this {object} @param {unknown[]} args */
   function Base(...args) {
     const self = adopted ?? this;
     adopted = undefined;
-    /** @type {any} */ (Parent).apply(self, args);
+    initialize.apply(self, args);
     return self;
   }
   Base.prototype = /** @type {any} */ (Parent).prototype;
@@ -39,4 +40,20 @@ export function callable(Class, name = Class.name) {
   Callable.prototype = Class.prototype;
   Class.prototype.constructor = Object.defineProperty(Callable, "name", { value: name });
   return Object.setPrototypeOf(Callable, Class);
+}
+
+/**
+ * Lets the objects below `prototype` get a property when it is first read.
+ * @param {object} prototype @param {string} name @param {(object: any) => unknown} create assigns it and returns it
+ */
+export function defineLazily(prototype, name, create) {
+  Object.defineProperty(prototype, name, {
+    get() {
+      return create(this);
+    },
+    set(value) {
+      const attributes = { value, writable: true, enumerable: true, configurable: true };
+      Object.defineProperty(this, name, attributes);
+    },
+  });
 }

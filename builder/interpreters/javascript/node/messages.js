@@ -1,13 +1,15 @@
 // The messages of `node:http`. The host or a socket (http1.js) carries them.
 
+import { EventEmitter } from "node:events";
 import { Readable, Stream } from "node:stream";
 import { isHeaderValue } from "skep:bytes";
 
+import { nextTick } from "../host/ticks.js";
 import { refuse } from "../host/unsupported.js";
-import { concat } from "../web/bytes.js";
-import { headerName, headerValue } from "../web/headers.js";
+import { concat, fromUtf8 } from "../web/bytes.js";
+import { headerName, headerValue, knownNames } from "../web/headers.js";
 import { coded, invalidArgType, invalidArgValue, requireType } from "./errors.js";
-import { base } from "./legacy.js";
+import { base, defineLazily } from "./legacy.js";
 
 /** @import { Content, HeaderList, Source } from "../host/http.js" */
 
@@ -20,6 +22,8 @@ const DEFAULTED = ["connection", "content-length", "date", "transfer-encoding"];
 export const START = Symbol("start");
 export const ABORT = Symbol("abort");
 export const DISCARD = Symbol("discard");
+/** A message itself, until something uses it as a stream. */
+export const UNOPENED = Symbol("unopened");
 /** Gives a message the socket to which it writes itself. */
 export const ATTACH = Symbol("attach");
 /** Whether the headers are fixed, or their text once that was needed. */
@@ -57,7 +61,8 @@ export class Socket extends Stream {
   }
 }
 
-export class IncomingMessage extends base(Readable) {
+/** Most requests have no body, and a stream's state costs more than the rest of the message. */
+export class IncomingMessage extends base(Readable, EventEmitter) {
   httpVersion = "1.1";
   httpVersionMajor = 1;
   httpVersionMinor = 1;
@@ -78,19 +83,38 @@ export class IncomingMessage extends base(Readable) {
   headers = {};
   #source;
   #isDiscarded = false;
+  /** @type {Record<string, boolean> | undefined} what has happened to a stream that has no state yet */
+  #history;
 
-  /** @param {any} socket @param {Source} [source] @param {HeaderList} list */
-  constructor(socket, source, list = []) {
+  static {
+    defineLazily(this.prototype, "_readableState", (message) => {
+      const owner = message[UNOPENED];
+      return owner && owner.#open();
+    });
+  }
+
+  /** @param {any} socket @param {Source} [source] @param {string[]} raw names in lowercase, and values */
+  constructor(socket, source, raw = []) {
     super();
     this.socket = this.connection = this.client = socket;
     this.#source = source;
-    /** @type {string[]} */
-    this.rawHeaders = [];
-    for (let at = 0; at < list.length; at++) {
-      const { 0: name, 1: value } = list[at];
-      this.rawHeaders.push(name, value);
-      addField(this.headers, name, value);
+    this.rawHeaders = raw;
+    /** @type {IncomingMessage | undefined} */
+    this[UNOPENED] = this;
+    if (!source) this.#open();
+    const { headers } = this;
+    for (let at = 0; at < raw.length; at += 2) {
+      const name = raw[at];
+      if (headers[name] === undefined && name !== "set-cookie") headers[name] = raw[at + 1];
+      else addField(headers, name, raw[at + 1]);
     }
+  }
+
+  /** @returns {object} the stream's state */
+  #open() {
+    this[UNOPENED] = undefined;
+    Reflect.apply(Readable, this, []);
+    return Object.assign(/** @type {any} */ (this)._readableState, this.#history);
   }
 
   get headersDistinct() {
@@ -132,7 +156,16 @@ export class IncomingMessage extends base(Readable) {
   /** Drops an unread body, and keeps the connection. */
   [DISCARD]() {
     this.#isDiscarded = this.complete = true;
-    this.destroy();
+    if (!this[UNOPENED] || this.destroy !== Readable.prototype.destroy) return void this.destroy();
+    this.#history = { destroyed: true, closed: true, closeEmitted: false };
+    this.#source?.cancel();
+    nextTick(IncomingMessage.#emitClose, this);
+  }
+
+  /** @param {any} message */
+  static #emitClose(message) {
+    (message[UNOPENED] ? message.#history : message._readableState).closeEmitted = true;
+    message.emit("close");
   }
 
   /** @param {Error | null} error @param {(error: Error | null) => void} done */
@@ -191,7 +224,7 @@ export function validateValue(name, value, label = "header content") {
 /** @param {any} name */
 function keyOf(name) {
   if (typeof name !== "string") requireType(name, "name", "string");
-  return name.toLowerCase();
+  return knownNames.get(name) ?? name.toLowerCase();
 }
 
 const writeAfterDestroy = () =>
@@ -245,8 +278,8 @@ export class OutgoingMessage extends base(Stream) {
   /** @param {string} name @param {any} value */
   setHeader(name, value) {
     if (this[HEAD]) requireUnsent(this, "set");
-    const key = validName(name);
-    validateValue(name, value);
+    const key = knownNames.get(name) ?? validName(name);
+    if (value === undefined || !isHeaderValue(value)) validateValue(name, value);
     this[FIELDS].set(key, [name, value]);
     return this;
   }
@@ -475,7 +508,7 @@ Object.assign(OutgoingMessage.prototype, {
 
 /** @param {any} chunk @param {BufferEncoding} [encoding] @returns {Uint8Array} */
 function bytesOf(chunk, encoding) {
-  if (typeof chunk === "string") return Buffer.from(chunk, encoding);
+  if (typeof chunk === "string") return encoding ? Buffer.from(chunk, encoding) : fromUtf8(chunk);
   if (chunk instanceof Uint8Array) return chunk;
   if (chunk === null)
     throw coded("ERR_STREAM_NULL_VALUES", "May not write null values to stream", TypeError);
@@ -507,8 +540,11 @@ export function headerList(message) {
   const list = [];
   message[FIELDS].forEach((field, name) => {
     if (!field) return;
-    if (!Array.isArray(field[1])) list.push([name, headerValue(field[1])]);
-    else for (const value of field[1]) list.push([name, headerValue(value)]);
+    const given = field[1];
+    // `setHeader` has checked its characters.
+    if (typeof given === "string" && given.trim() === given) list.push([name, given]);
+    else if (!Array.isArray(given)) list.push([name, headerValue(given)]);
+    else for (const value of given) list.push([name, headerValue(value)]);
   });
   return list;
 }

@@ -13,9 +13,9 @@ import { ALIAS, BIND, CONNECTIONS, KEEPS_ALIVE, LOOPBACK, task, UNTRACK } from "
 import { Server as SocketServer } from "./listener.js";
 import { ABORT, addHeaders, ATTACH, DISCARD, FIRST_LINE, HEAD, headerList } from "./messages.js";
 import { IncomingMessage, OutgoingMessage, requireUnsent, Socket, START } from "./messages.js";
-import { validateValue } from "./messages.js";
+import { UNOPENED, validateValue } from "./messages.js";
 
-/** @import { HeaderList, IncomingRequest, Reply, Source } from "../host/http.js" */
+/** @import { IncomingRequest, Reply, Source } from "../host/http.js" */
 
 /** The host sets it in place of `Upgrade`, if the connection can become a WebSocket. */
 const UPGRADE_MARK = "skep-upgrade";
@@ -195,7 +195,7 @@ export class Server extends SocketServer {
     const fail = args[0]?.[REJECTED];
     if (!fail) return super.emit(event, ...args);
     const listeners = this.rawListeners(event);
-    for (const listener of listeners) listener.apply(this, args)?.catch?.(fail);
+    for (let at = 0; at < listeners.length; at++) listeners[at].apply(this, args)?.catch?.(fail);
     return listeners.length > 0;
   }
 
@@ -290,13 +290,17 @@ export function stopServing() {
 export function dispatch(incoming) {
   const server = serving;
   if (!server?.listening || hasExited) return { status: 503, headers: [], body: null };
-  const headers = incoming.headersWithHost();
-  let mark = headers.length - 1;
-  while (mark >= 0 && headers[mark][0] !== UPGRADE_MARK) mark--;
+  const headers = incoming.rawHeaders();
+  let mark = headers.length - 2;
+  while (mark >= 0 && headers[mark] !== UPGRADE_MARK) mark -= 2;
   if (mark < 0) return dispatchRequest(server, incoming, headers, incoming);
-  headers.splice(mark, 1, ["upgrade", "websocket"], ["connection", "Upgrade"]);
-  if (server.listenerCount("upgrade") === 0)
-    return dispatchRequest(server, incoming, headers, EMPTY);
+  headers.splice(mark, 2, "upgrade", "websocket", "connection", "Upgrade");
+  if (server.listenerCount("upgrade") > 0) return dispatchUpgrade(server, incoming, headers);
+  return dispatchRequest(server, incoming, headers, EMPTY);
+}
+
+/** @param {Server} server @param {IncomingRequest} incoming @param {string[]} headers @returns {Promise<Reply>} */
+function dispatchUpgrade(server, incoming, headers) {
   return new Promise((resolve, reject) => {
     const socket = new (require("./upgrade.js").UpgradeSocket)(incoming, resolve);
     const request = Object.assign(requestOf(socket, incoming, headers, EMPTY), { upgrade: true });
@@ -310,18 +314,18 @@ export function dispatch(incoming) {
   });
 }
 
-/** @param {any} socket @param {IncomingRequest} incoming @param {HeaderList} headers @param {Source} body */
-function requestOf(socket, { method, path: url, scheme }, headers, body) {
-  const request = new ServerRequest(socket, body, headers);
+/** @param {any} socket @param {IncomingRequest} incoming @param {string[]} raw @param {Source} body */
+function requestOf(socket, { method, path: url, scheme }, raw, body) {
+  const request = new ServerRequest(socket, body, raw);
+  const { headers } = request;
   request.method = method;
   request.url = url;
-  const clients = request.headers["x-forwarded-for"];
+  const clients = headers["x-forwarded-for"];
   socket.remoteAddress = clients?.slice(clients.lastIndexOf(",") + 1).trim();
   socket.encrypted = scheme === "https";
   // The host removes this header, and body parsers skip a request without it or a length.
-  if (request.headers["content-type"] && !request.headers["content-length"] && method !== "GET") {
-    request.headers["transfer-encoding"] = "chunked";
-  }
+  if (headers["content-type"] && !headers["content-length"] && method !== "GET")
+    headers["transfer-encoding"] = "chunked";
   return request;
 }
 
@@ -339,9 +343,23 @@ export function emit(server, event, args, fail) {
   }
 }
 
+/** @this {ServerResponse} */
+function destroyFinished() {
+  this.destroy();
+}
+
+/** Ends a request whose response is complete, unless the app reads it. @param {ServerRequest} request */
+function dismiss(request) {
+  if (request[UNOPENED] && Reflect.get(request, "_eventsCount") === 0) return request[DISCARD]();
+  const hasReader = request.listenerCount("data") + request.listenerCount("readable") > 0;
+  if (hasReader || request.readableFlowing) return;
+  if (request.listenerCount("end") > 0) request.resume();
+  else request[DISCARD]();
+}
+
 /**
- * @param {Server} server @param {IncomingRequest} incoming @param {HeaderList} headers @param {Source} body
- * @returns {Promise<Reply>}
+ * @param {Server} server @param {IncomingRequest} incoming @param {string[]} headers @param {Source} body
+ * @returns {Reply | Promise<Reply>} a promise, unless the listeners have given the whole response
  */
 function dispatchRequest(server, incoming, headers, body) {
   const socket = new Socket();
@@ -351,33 +369,39 @@ function dispatchRequest(server, incoming, headers, body) {
   response.socket = socket.on("close", closeResponse);
   response.socket._httpMessage = response;
   const untrack = track(server, socket, incoming.number);
-  return new Promise((resolve, reject) => {
-    response[START] = (content) => {
-      const status = response.statusCode;
-      const isEmpty =
-        content instanceof Uint8Array &&
-        (incoming.method === "HEAD" || status === 204 || status === 304);
-      resolve({ status, headers: headerList(response), body: isEmpty ? null : content });
-    };
-    response.on("finish", () => response.destroy());
-    response.on("close", () => {
-      untrack();
-      if (response.finished) lastResponseTime = milliseconds();
-      if (!response.writableFinished) {
-        if (response.errored) reject(response.errored);
-        else {
-          incoming.abort();
-          resolve({ status: 500, headers: [], body: null });
-        }
-        return request[ABORT]();
-      }
-      const hasReader = request.listenerCount("data") + request.listenerCount("readable") > 0;
-      if (hasReader || request.readableFlowing) return;
-      if (request.listenerCount("end") > 0) request.resume();
-      else request[DISCARD]();
-    });
-    request[FAIL] = (error) =>
-      response.finished || response.destroyed ? console.error(error) : response.destroy(error);
-    emit(server, "request", [request, response], request[FAIL]);
+  /** @type {Reply | undefined} */
+  let reply;
+  /** @type {((reply: Reply) => void) | undefined} */
+  let resolve;
+  /** @type {((error: unknown) => void) | undefined} */
+  let reject;
+  response[START] = (content) => {
+    const status = response.statusCode;
+    const isEmpty =
+      (incoming.method === "HEAD" || status === 204 || status === 304) &&
+      content instanceof Uint8Array;
+    reply = { status, headers: headerList(response), body: isEmpty ? null : content };
+    resolve?.(reply);
+  };
+  response.on("finish", destroyFinished);
+  response.on("close", () => {
+    untrack();
+    if (response.finished) lastResponseTime = milliseconds();
+    if (response.writableFinished) return dismiss(request);
+    if (response.errored) reject?.(response.errored);
+    else {
+      incoming.abort();
+      resolve?.({ status: 500, headers: [], body: null });
+    }
+    request[ABORT]();
+  });
+  request[FAIL] = (error) =>
+    response.finished || response.destroyed ? console.error(error) : response.destroy(error);
+  emit(server, "request", [request, response], request[FAIL]);
+  if (reply && (!reply.body || reply.body instanceof Uint8Array)) return reply;
+  return new Promise((succeed, fail) => {
+    resolve = succeed;
+    reject = fail;
+    if (reply) succeed(reply);
   });
 }

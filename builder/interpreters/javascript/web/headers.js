@@ -9,17 +9,17 @@ const VALUE = /^[^\0\r\n\u0100-\uffff]*$/;
 /** Clients can choose names, so both their number and their length are bounded. */
 const [NAMES_MAX, NAME_LENGTH_MAX] = [256, 64];
 /** @type {Map<unknown, string>} valid names that were used recently, and their lowercase forms */
-const names = new Map();
+export const knownNames = new Map();
 
 /** @param {unknown} name */
 export function headerName(name) {
-  const known = names.get(name);
+  const known = knownNames.get(name);
   if (known) return known;
   const text = `${name}`;
   if (!TOKEN.test(text)) throw new TypeError(`"${text}" is not a valid header name`);
   const lowercase = text.toLowerCase();
-  if (names.size === NAMES_MAX) names.clear();
-  if (text.length <= NAME_LENGTH_MAX) names.set(text, lowercase);
+  if (knownNames.size === NAMES_MAX) knownNames.clear();
+  if (text.length <= NAME_LENGTH_MAX) knownNames.set(text, lowercase);
   return lowercase;
 }
 

@@ -1,11 +1,13 @@
 // A chat server that keeps its state in memory. asgi/app.py has the same routes.
 
 import http from "node:http";
+import { finished } from "node:stream";
 
 import { WebSocketServer } from "ws";
 
 let count = 0;
 let ending;
+let history;
 const leaked = [];
 setTimeout(() => console.log("timer ran"), 100).unref();
 
@@ -15,6 +17,19 @@ http.Server.prototype.emit = function (event, ...args) {
   if (event === "request") args[0].isTraced = true;
   return emit.call(this, event, ...args);
 };
+
+/** What a request that nothing reads looks like after its response. Only one path listens in time. */
+async function watch(request, response) {
+  const events = [];
+  response.on("finish", () => events.push("finish"));
+  await new Promise((resolve) => response.on("close", resolve));
+  if (request.url.endsWith("watched")) request.on("close", () => events.push("close"));
+  await new Promise(setImmediate);
+  request.on("close", () => events.push("late"));
+  await new Promise((resolve) => finished(request, resolve));
+  const { aborted, closed, complete, destroyed, readable } = request;
+  return [...events, aborted, closed, complete, destroyed, readable].join();
+}
 
 const server = http.createServer(async (request, response) => {
   if (!request.isTraced) throw new Error("the request has bypassed `emit`");
@@ -42,6 +57,12 @@ const server = http.createServer(async (request, response) => {
       return response.write("a", () => response.write("b", () => setTimeout(() => response.end(), 20)));
     case "/ending":
       return response.end(await ending);
+    case "/unread":
+    case "/unread-watched":
+      history = watch(request, response);
+      return response.end("unread");
+    case "/history":
+      return response.end(await history);
     case "/own":
       return response.end(await (await fetch("http://localhost:3000/echo")).text());
     case "/huge":
