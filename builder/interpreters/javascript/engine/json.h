@@ -118,9 +118,12 @@ static no_inline bool is_ordinary_json(JSContext *ctx, JSONStringifyContext *sta
 static no_inline int write_ordinary_json(JSContext *ctx, JSONStringifyContext *state,
                                          JSValue value) {
   JSObject *open = JS_VALUE_GET_OBJ(state->stack);
-  if (add_fast_array_element(ctx, open, value, JS_PROP_THROW) < 0) return -1;
   bool is_array = JS_VALUE_GET_OBJ(value)->class_id == JS_CLASS_ARRAY;
-  if (!(is_array ? write_elements : write_properties)(ctx, state, value)) return -1;
+  // The stack's reference is not enough, because a setter on `Array.prototype` can empty the stack.
+  bool is_intact = add_fast_array_element(ctx, open, js_dup(value), JS_PROP_THROW) >= 0 &&
+                   (is_array ? write_elements : write_properties)(ctx, state, value);
+  JS_FreeValue(ctx, value);
+  if (!is_intact) return -1;
   JSValue last = js_array_pop(ctx, state->stack, 0, NULL, 0);
   return check_exception_free(ctx, last) ? -1 : 0;
 }

@@ -120,6 +120,12 @@ module.exports = {
           [0],
         ),
     ),
+  // The setter ends the fast paths of arrays for good, so it gets its own realm.
+  "JSON while Array.prototype gets a setter": () =>
+    vm.runInNewContext(`
+      const set = function () { this.length = 0 };
+      const toJSON = () => (Object.defineProperty(Array.prototype, 1, { set }), {});
+      JSON.stringify({ toJSON: () => ({ a: { toJSON }, b: "kept" }) })`),
   "objects that begin with the same properties"() {
     const changes = [
       (it) => delete it.p1,
