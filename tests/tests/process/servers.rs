@@ -213,10 +213,12 @@ fn a_server_is_one_program_with_websockets_and_sigterm_in_javascript() -> Result
     let said = format!("{}{}", missing.stdout, missing.stderr);
     assert!(missing.code != 0 && said.contains("the image has no script seed"), "{missing:?}");
     let server = Server { daemon: &daemon, name: "app", port };
-    for (path, events) in [("/unread", "finish"), ("/unread-watched", "finish,close")] {
-        assert_eq!(server.get(path)?, "unread");
+    for (path, events) in [("", "finish"), ("-watched", "finish,close"), ("-restarted", "finish")] {
+        assert_eq!(server.get(&format!("/unread{path}"))?, "unread");
         assert_eq!(server.get("/history")?, format!("{events},false,true,true,true,false"));
     }
+    assert_eq!([server.get("/own-destroy")?, server.get("/history")?], ["unread", "destroyed"]);
+    assert_eq!([server.get("/copied")?, server.get("/foreign-then")?], ["hex,hex", "sent"]);
     // One refused allocation fails alone, but a full memory ends the task.
     assert_eq!((http::get(port, "/huge")?.status, server.get("/count")?.as_str()), (500, "1"));
     assert_eq!(http::get(port, "/leak")?.status, 500);

@@ -6,6 +6,8 @@ import { isCurrentTask, releaseTask, retainTask } from "skep:tasks";
 
 // An app may replace the global one, and the engine knows only its own.
 const { Promise } = globalThis;
+// zone.js also replaces this method, by one that returns its own kind of promise.
+const { then } = Promise.prototype;
 
 /** Releases a task. @param {number} task @returns {Promise<void>} resolves in it */
 const turnOf = (task) => new Promise((resolve) => releaseTask(task, resolve));
@@ -43,8 +45,10 @@ export function thenInThisTask(promise, onValue, onError) {
     releaseTask(task);
     return handler(outcome);
   };
-  return Promise.resolve(promise).then(
+  const result = then.call(
+    Promise.resolve(promise),
     (value) => resume(onValue, value),
     (error) => resume(onError, error),
   );
+  return /** @type {Promise<R>} */ (result);
 }

@@ -88,8 +88,9 @@ export class IncomingMessage extends base(Readable, EventEmitter) {
 
   static {
     defineLazily(this.prototype, "_readableState", (message) => {
+      // A copy of a message still names its owner after that has been opened.
       const owner = message[UNOPENED];
-      return owner && owner.#open();
+      return owner?.[UNOPENED] ? owner.#open() : owner?._readableState;
     });
   }
 
@@ -156,7 +157,11 @@ export class IncomingMessage extends base(Readable, EventEmitter) {
   /** Drops an unread body, and keeps the connection. */
   [DISCARD]() {
     this.#isDiscarded = this.complete = true;
-    if (!this[UNOPENED] || this.destroy !== Readable.prototype.destroy) return void this.destroy();
+    const isUntouched =
+      !Object.hasOwn(this, "_readableState") &&
+      this.destroy === Readable.prototype.destroy &&
+      this._destroy === IncomingMessage.prototype._destroy;
+    if (!isUntouched) return void this.destroy();
     this.#history = { destroyed: true, closed: true, closeEmitted: false };
     this.#source?.cancel();
     nextTick(IncomingMessage.#emitClose, this);

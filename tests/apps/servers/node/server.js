@@ -1,7 +1,7 @@
 // A chat server that keeps its state in memory. asgi/app.py has the same routes.
 
 import http from "node:http";
-import { finished } from "node:stream";
+import { finished, Readable } from "node:stream";
 
 import { WebSocketServer } from "ws";
 
@@ -63,6 +63,28 @@ const server = http.createServer(async (request, response) => {
       return response.end("unread");
     case "/history":
       return response.end(await history);
+    case "/copied": {
+      const copy = Object.assign(Object.create(Object.getPrototypeOf(request)), request);
+      request.setEncoding("hex");
+      return response.end(`${copy.readableEncoding},${request.readableEncoding}`);
+    }
+    case "/unread-restarted":
+      Readable.call(request);
+      history = watch(request, response);
+      return response.end("unread");
+    case "/own-destroy":
+      history = new Promise((resolve) => (request._destroy = (_, done) => done(resolve("destroyed"))));
+      return response.end("unread");
+    case "/foreign-then": {
+      // As with zone.js, `then` returns another kind of promise.
+      const { then } = Promise.prototype;
+      Promise.prototype.then = function (...handlers) {
+        return { then: then.bind(then.apply(this, handlers)) };
+      };
+      await null;
+      Promise.prototype.then = then;
+      return response.end("sent");
+    }
     case "/own":
       return response.end(await (await fetch("http://localhost:3000/echo")).text());
     case "/huge":
