@@ -1,13 +1,13 @@
 //! The threads of HTTP connections, which *lend* their time to short jobs.
 //!
 //! Passing a request to a guest's thread and its response back costs more than a small guest. A connection's thread
-//! therefore polls a new job itself, once. A job that then waits or yields continues on the guests' threads.
+//! therefore polls a new job itself. A job that then waits, or is not short, continues on the guests' threads.
 //!
 //! | a thread lends nothing | so that |
 //! |---|---|
-//! | while the scheduler has another task's job waiting, or the task has used its quota | shares hold |
+//! | while a job waits for a guest's thread, or the task has used its quota | shares hold, and a backlog waits in the scheduler and not among the connections |
 //! | for a while to a task after one of its polls was long | it delays other connections 1 % of the time at most |
-//! | once it has lent [`ROUND_MAX`] since it last served all its ready connections | many short jobs delay them no more than a time slice |
+//! | once it has lent [`ROUND_MAX`] since it last served all its ready connections | many short jobs hardly delay them |
 //! | if all other threads are lent | one can take over the connections of a thread whose guest does not yield |
 
 use std::cell::Cell;
@@ -26,13 +26,13 @@ const SHORT_POLL_MAX: Nanos = 1_000_000;
 const BLOCKED_MIN: Nanos = 20_000_000;
 /// After a long poll, its task gets no lent thread for this many times as long.
 const PAUSE_FACTOR: Nanos = 100;
-const ROUND_MAX: Nanos = 2_000_000;
+const ROUND_MAX: Nanos = 1_000_000;
 /// The lent time at which a thread starts to look for the end of its round.
 const ROUND_CHECK: Nanos = ROUND_MAX / 4;
 /// The thread's CPU clock is a system call, so a shorter poll is charged its elapsed time.
-const UNMEASURED_MAX: Duration = Duration::from_micros(250);
+pub(crate) const UNMEASURED_MAX: Duration = Duration::from_micros(250);
 /// How many tasks a busy thread runs before it looks for new requests.
-const EVENT_INTERVAL: u32 = 31;
+const EVENT_INTERVAL: u32 = 15;
 /// For the files of static sites, and the hashes of passwords.
 const BLOCKING_THREADS_MAX: usize = 16;
 /// How long their end waits for a guest or a file.
@@ -83,7 +83,10 @@ impl ConnectionThreads {
                     lent: Arc::default(),
                     clock: (thread_cpu_time(), Instant::now()),
                 };
-                LENDER.set(Some(LENDER.take().unwrap_or_else(new)));
+                let lender = LENDER.take().unwrap_or_else(new);
+                // It had no ready connection, so its round has ended.
+                lender.lent.store(0, Ordering::Relaxed);
+                LENDER.set(Some(lender));
             })
             .enable_all()
             .build()?;

@@ -16,7 +16,7 @@ use tokio::task::coop::unconstrained;
 use crate::deferred::Batch;
 use crate::job::{self, Abort, Job, JobHandle, Polled};
 use crate::kernel_usage::{Counters, KernelUsage};
-use crate::lending::{Lender, pause_after};
+use crate::lending::{Lender, UNMEASURED_MAX, pause_after};
 use crate::load::Load;
 use crate::share::{GroupId, Nanos, Pick, Share, Shares, Urgency};
 use crate::sleepers::Sleepers;
@@ -366,7 +366,15 @@ impl Pool {
             // As on its own threads, a guest uses the executor's runtime, and has no budget of operations.
             let _entered = self.io.enter();
             self.ticker.begin();
-            let polled = unconstrained(async { job.run() }).now_or_never();
+            let run = async {
+                let mut polled = job.run();
+                // A tick interrupts short jobs too.
+                while polled == Polled::Again && began.elapsed() < UNMEASURED_MAX {
+                    polled = job.run();
+                }
+                polled
+            };
+            let polled = unconstrained(run).now_or_never();
             self.ticker.end();
             POLL_BEGAN.set(None);
             polled.unwrap_or(Polled::Again)

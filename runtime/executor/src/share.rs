@@ -220,24 +220,20 @@ impl<J> Shares<J> {
         Ok(self.urgency(id))
     }
 
-    /// Counts a new job as running without queueing it, if it would overtake no other group, and no job that has begun. It must then
+    /// Counts a new job as running without queueing it, if it would overtake no other job. It must then
     /// be [charged](Self::charge).
     pub(crate) fn skip_queue(&mut self, id: GroupId, now: Nanos, has_idle_thread: bool) -> bool {
         let Some(group) = self.groups.get_mut(&id) else { return false };
-        let others_wait =
-            group.resumed > 0 || self.ready.len() > usize::from(group.place == QueueState::Ready);
         let others_run = self.running > group.running;
         let is_parked = matches!(group.place, QueueState::Parked(_));
-        if others_wait
+        if !self.ready.is_empty()
             || (others_run && !has_idle_thread)
             || is_parked
             || group.out_of_quota(now).is_some()
         {
             return false;
         }
-        if group.place == QueueState::Unqueued {
-            group.limit_credit(self.floor);
-        }
+        group.limit_credit(self.floor);
         group.running += 1;
         self.running += 1;
         self.floor = self.floor.max(group.virtual_time);

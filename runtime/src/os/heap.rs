@@ -14,7 +14,7 @@ pub fn configure_heap() {
             (libc::M_MMAP_THRESHOLD, RETAINED_BYTES_MAX),
             // As many as there are threads on the request path. Blocking work moves between threads,
             // and would in time leave its working set in eight arenas per core.
-            (libc::M_ARENA_MAX, 2 * cores as i32 + 1),
+            (libc::M_ARENA_MAX, 3 * cores as i32 + 2),
         ] {
             // SAFETY: the call takes no pointers, and any value is valid for existing allocations.
             #[expect(unsafe_code, reason = "the allocator is C's")]

@@ -226,18 +226,16 @@ fn short_jobs_that_have_begun_go_first_within_their_group_only() {
 }
 
 #[test]
-fn a_job_skips_the_queue_only_if_it_takes_no_other_groups_turn() {
+fn a_job_skips_the_queue_only_if_it_takes_no_other_jobs_turn() {
     let unlimited = Share::new(NanoCpus(0), NanoCpus(0));
     let mut shares = Shares::default();
     let (own, other) = (shares.add(unlimited), shares.add(unlimited));
     shares.push(own, 'a', 0).unwrap();
-    assert!(shares.skip_queue(own, 0, false), "only its own job waits");
-    assert!(!shares.skip_queue(other, 0, true), "another group's job waits");
+    assert_eq!([own, other].map(|id| shares.skip_queue(id, 0, true)), [false; 2], "a job waits");
     assert_eq!(shares.pick(0), Pick::Run(own, 'a'));
+    assert!(shares.skip_queue(own, 0, false));
     assert!(!shares.skip_queue(other, 0, false), "another group has all threads");
     assert!(shares.skip_queue(other, 0, true));
-    shares.push(own, 'b', 1).unwrap();
-    assert!(!shares.skip_queue(own, 0, true), "a job that has begun waits");
 
     let mut shares = Shares::<char>::default();
     let limited = shares.add(Share::new(NanoCpus(100_000_000), NanoCpus(0)));

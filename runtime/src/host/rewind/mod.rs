@@ -8,7 +8,7 @@
 //! | the host's other state | [`State::renew`](super::state::State::renew) |
 //!
 //! The compiler prepares only components that have no further state. Two things differ from a new instance: the
-//! numbers of handles, and that an access just past the end of a memory may find zeros instead of a trap.
+//! numbers of handles, and that an access between the logical and the real size of a memory finds zeros instead of a trap.
 
 pub(super) mod handles;
 mod pages;
