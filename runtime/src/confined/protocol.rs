@@ -223,7 +223,7 @@ pub(super) enum Event {
     Line(OutputStream, Blob),
     /// For its console.
     Output(OutputStream, Blob),
-    Status(Status),
+    Status(Box<Status>),
     Ended(Ending),
     /// Its interpreter has loaded the app.
     Loaded,

@@ -183,7 +183,7 @@ async fn serve(
         let files = sandbox.written_files();
         let status = Status::new(&sandbox.stats(), files, notice, cron_outcomes, idle_after);
         if status != reported {
-            control.send(&Event::Status(status.clone()));
+            control.send(&Event::Status(Box::new(status.clone())));
             reported = status;
         }
         if let Some(outcome) = outcome {

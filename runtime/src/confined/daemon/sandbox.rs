@@ -275,7 +275,7 @@ impl Task {
                 Ok(Some(Event::Output(stream, Blob(bytes)))) => self.show(stream, &bytes).await,
                 Ok(Some(Event::Status(status))) => {
                     let served = status.stats().requests.served;
-                    let before = std::mem::replace(&mut self.state.lock().status, status);
+                    let before = std::mem::replace(&mut self.state.lock().status, *status);
                     let new = served.saturating_sub(before.stats().requests.served);
                     let mut load = tenant.load.lock();
                     load.requests = load.requests.saturating_add(new);

@@ -13,7 +13,7 @@
 pub(super) mod handles;
 mod pages;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 use wasmtime::component::{Instance, TypedFunc};
 use wasmtime::{Result, Store, ensure};

@@ -9,7 +9,7 @@ use wasmtime::component::{Component, InstancePre};
 use wasmtime::{Engine, Store};
 
 use super::*;
-use crate::code::compiler::rewind::prepare;
+use crate::code::compiler::rewind::{OMITTED_GLOBALS, prepare};
 use crate::code::settings::config;
 use crate::code::target::OWN;
 use crate::host::sockets::state_tests::task;
@@ -57,10 +57,6 @@ fn omitted(kind: Omission, count: usize) -> usize {
 pub(super) fn without_omitted_page(memory: &mut [u8]) -> &mut [u8] {
     let len = memory.len() - omitted(Omission::Page, 1) * crate::os::pagemap::page_size();
     &mut memory[..len]
-}
-
-pub(crate) fn omitted_globals(count: usize) -> usize {
-    omitted(Omission::Global, count)
 }
 
 pub(super) fn omitted_handles(count: usize) -> usize {
@@ -236,6 +232,7 @@ async fn a_rewound_instance_gives_the_results_of_a_new_one() {
 async fn the_comparison_notices_one_page_global_or_handle_that_is_left_out() {
     for omission in [Omission::Page, Omission::Global, Omission::Handle] {
         OMISSION.set(Some(omission));
+        OMITTED_GLOBALS.set(omitted(Omission::Global, 1));
         let mut seeds = 0..GUESTS;
         while first_difference(seeds.next().expect("a guest shows it"), Pagemap::get())
             .await

@@ -41,6 +41,12 @@ const FEATURES: WasmFeatures = WasmFeatures::WASM2
     .union(WasmFeatures::THREADS)
     .union(WasmFeatures::COMPONENT_MODEL);
 
+#[cfg(test)]
+thread_local! {
+    /// How many of each module's globals are not restored, so that a test can show that it notices.
+    pub(crate) static OMITTED_GLOBALS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
 /// A component whose end has not been read yet.
 #[derive(Default)]
 struct Component {

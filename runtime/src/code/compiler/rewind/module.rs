@@ -275,7 +275,7 @@ impl Additions {
         }
         code.else_();
         #[cfg(test)]
-        let copies = &copies[crate::host::rewind::tests::omitted_globals(copies.len())..];
+        let copies = &copies[super::OMITTED_GLOBALS.get().min(copies.len())..];
         for &(global, copy) in copies {
             code.global_get(copy).global_set(global);
         }
