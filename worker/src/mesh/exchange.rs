@@ -69,10 +69,16 @@ pub(super) async fn ask(
         return hear(heard).await.map_err(|error| lost(&error, None));
     }
     let answered = async {
-        to.write_all_buf(&mut out).await?;
-        to.shutdown().await?;
+        // A node that refuses stops reading, perhaps before the request is written.
+        let sent = match to.write_all_buf(&mut out).await {
+            Ok(()) => to.shutdown().await,
+            failed => failed,
+        };
         match heard.byte().await? {
-            TAKEN => hear(heard).await.map(Ok),
+            TAKEN => {
+                sent?;
+                hear(heard).await.map(Ok)
+            }
             word => Ok(Err(word)),
         }
     };
@@ -150,4 +156,24 @@ pub(super) async fn answer(
     // HEAD has no body, whatever the task writes.
     let body = if is_head { empty() } else { answer.into_body() };
     send(to, out, body).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mesh::message::REFUSED;
+
+    #[tokio::test]
+    async fn a_refusal_that_overtakes_its_request_is_no_loss() {
+        for (reply, is_refused) in [(&[REFUSED][..], true), (&[TAKEN], false), (&[], false)] {
+            let (near, mut far) = tokio::io::duplex(64);
+            far.write_all(reply).await.expect("it has room");
+            drop(far);
+            match ask(Box::new(near), Request::new(empty()), std::future::pending()).await {
+                Err(NoResponse::Refused(_)) => assert!(is_refused),
+                Err(NoResponse::Lost(Some(_))) => assert!(!is_refused),
+                _ => panic!("the request was not returned after {reply:?}"),
+            }
+        }
+    }
 }
