@@ -143,7 +143,8 @@ fn a_route_has_a_local_certificate_until_it_names_a_secret() -> Result<()> {
     let refusal = node.skep(&["secret", "rotate", "shop_pem", "root.pem"])?.refused()?;
     ensure!(refusal.contains("no unencrypted private key"), "{refusal}");
 
-    let key = Traces::of(&[old[1].lines().nth(2).context("a key")?.as_bytes()]);
+    // The rest of the line has a header that every such key shares.
+    let key = Traces::of(&[&old[1].lines().nth(2).context("a key")?.as_bytes()[..26]]);
     key.none_in(&node.data(), "while it is served")?;
     ensure!(key.found((node.log() + &swarm.skep("config ls")?).as_bytes()).is_empty());
     node.skep(&["stack", "rm", "shop"])?.ok().map(drop)
