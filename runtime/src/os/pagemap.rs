@@ -107,9 +107,12 @@ pub(crate) fn discard(memory: &mut [u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Keeps huge pages out of the `len` bytes from the start of `memory`. One write would make 2 MiB private.
-pub(crate) fn avoid_huge_pages(memory: &mut [u8], len: usize) {
-    // SAFETY: the advice changes neither contents nor permissions. A kernel without huge pages refuses it.
-    #[expect(unsafe_code, reason = "rustix treats all advice alike")]
-    let _ = unsafe { madvise(memory.as_mut_ptr().cast(), len, Advice::LinuxNoHugepage) };
+/// Keeps the pages of the `len` bytes from the start of `memory` apart. In a huge page, one write would make
+/// 2 MiB private. A written page that the kernel has merged with its page of zeros would not count as private.
+pub(crate) fn keep_pages_apart(memory: &mut [u8], len: usize) {
+    for advice in [Advice::LinuxNoHugepage, Advice::LinuxUnmergeable] {
+        // SAFETY: the advice changes neither contents nor permissions. A kernel without the feature refuses it.
+        #[expect(unsafe_code, reason = "rustix treats all advice alike")]
+        let _ = unsafe { madvise(memory.as_mut_ptr().cast(), len, advice) };
+    }
 }

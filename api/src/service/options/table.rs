@@ -194,7 +194,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
         kind: Kind::Flag,
         example: "true",
         help: "Let one instance of an HTTP component serve many requests and keep its memory \
-               between them, instead of creating an instance per request. Without this option, \
+               between them, instead of starting each with a clean one. Without this option, \
                only WASI 0.3 components are reused. Their instances also \
                [serve many requests at once](services/task-resources.md#shared-instances); `false` isolates \
                each request.",

@@ -15,7 +15,7 @@ use std::sync::LazyLock;
 use wasmtime::{Result, ensure};
 
 use crate::code::target::OWN;
-use crate::os::pagemap::{Pagemap, avoid_huge_pages, discard, page_size};
+use crate::os::pagemap::{Pagemap, discard, keep_pages_apart, page_size};
 
 /// The largest memory that is compared as a whole, to find what start functions wrote.
 const UNLISTED_MEMORY_MAX: usize = 4 << 20;
@@ -49,7 +49,7 @@ impl Pages {
         let (originals, private) = Default::default();
         let mut pages =
             Self { pagemap, base, saved_len: len, len, originals, private, unchanged: 0 };
-        avoid_huge_pages(memory, len.max(OWN.memory_reservation() as usize));
+        keep_pages_apart(memory, len.max(OWN.memory_reservation() as usize));
         if let Some(pagemap) = pagemap {
             pagemap.private_pages(memory, &mut pages.private)?;
             for at in pages.private.iter().cloned().flat_map(offsets) {
