@@ -115,7 +115,7 @@ pub(crate) struct ComposeFiles {
     /// Compose file, or `-` for standard input (repeatable; default: compose.yaml)
     #[arg(short = 'c', long = "compose-file", value_name = "FILE", value_delimiter = ',')]
     pub(crate) files: Vec<String>,
-    /// Accept only one compose dialect (default: either)
+    /// Use only this compose dialect (default: spec for `skep up`, else swarm with additions)
     #[arg(long, value_enum, value_name = "DIALECT")]
     pub(crate) compat: Option<Dialect>,
     /// Enable a profile, or `*` for all (repeatable)
@@ -126,7 +126,7 @@ pub(crate) struct ComposeFiles {
     pub(crate) env_files: Vec<String>,
 }
 
-/// How compose files are read, other than by both dialects.
+/// How compose files are read, instead of by the command's default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Dialect {
     /// The format of `docker stack deploy`

@@ -241,13 +241,23 @@ impl Found {
     }
 }
 
-/// Reads the files that [`paths`] selects.
+/// Reads the files that [`paths`] selects, as `stack deploy` does.
 pub(super) fn load(args: &ComposeFiles, interpolation: Interpolation) -> CliResult<Found> {
+    load_as(Compat::Both, args, interpolation)
+}
+
+/// Reads them as Docker Compose does.
+#[cfg(feature = "node")]
+pub(super) fn load_for_up(args: &ComposeFiles) -> CliResult<Found> {
+    load_as(Compat::Compose, args, Interpolation::On)
+}
+
+fn load_as(default: Compat, args: &ComposeFiles, interpolation: Interpolation) -> CliResult<Found> {
     let files = paths(args)?;
     let compat = match args.compat {
-        // Docker Compose reads that file too, and Swarm's dialect would ignore its `!override`.
+        // The override file belongs to `skep up`, and Docker Compose reads it too.
         None if files.iter().any(|file| is_override(file)) => Compat::Spec,
-        None => Compat::Both,
+        None => default,
         Some(Dialect::Swarm) => Compat::Swarm,
         Some(Dialect::Spec) => Compat::Spec,
     };

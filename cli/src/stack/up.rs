@@ -27,7 +27,6 @@ use std::path::{Path, PathBuf, absolute};
 use skep_api::{RoutePorts, Service, Time};
 use skep_build::stack::override_file::{host_ports, http_port};
 use skep_build::stack::{context, single_node};
-use skep_compose::Interpolation;
 use skep_wire::pb;
 
 use self::external::Supplied;
@@ -101,7 +100,7 @@ async fn start(args: &args::Up, session: &mut Session) -> CliResult<()> {
     let mut watcher = args.watch.then(|| start_watching(args, &supplied)).transpose()?;
     let mut found = match &mut watcher {
         Some(watcher) => load_when_valid(&args.files, watcher).await,
-        None => files::load(&override_file::added_to(&args.files), Interpolation::On)?,
+        None => files::load_for_up(&override_file::added_to(&args.files))?,
     };
     let (project, wanted) = prepare(args, &found)?;
     let stack = wanted.stack.clone();
@@ -352,7 +351,7 @@ fn start_watching(args: &args::Up, supplied: &Supplied) -> CliResult<Watcher> {
 /// Loads the compose files, retrying after each change, and watches the paths that they name.
 async fn load_when_valid(compose: &args::ComposeFiles, watcher: &mut Watcher) -> Found {
     let found = loop {
-        match files::load(&override_file::added_to(compose), Interpolation::On) {
+        match files::load_for_up(&override_file::added_to(compose)) {
             Ok(found) => break found,
             Err(error) => report(&error),
         }

@@ -30,13 +30,7 @@ pub fn advise(
     let Ok(options) = with_env_files(options, read_file) else { return };
     let project = &loaded.project;
     let mut notices = Vec::from_iter(unset_variables(files, &options.env));
-    let has_variables = project.services.values().any(|it| !it.environment.is_empty());
-    if loaded.dialect == Dialect::Swarm
-        && has_variables
-        && let Ok(other) = load_as(Dialect::Spec, files, &options, read_file)
-    {
-        notices.extend(other_environment(project, &other.project));
-    }
+    notices.extend(other_reading(loaded, files, &options, read_file));
     let awaited = project.migrations();
     for (name, service) in &project.services {
         let found = about_service(project, service, awaited.contains(name.as_str()));
@@ -55,12 +49,6 @@ fn about_service(project: &Project, service: &Service, is_migration: bool) -> Ve
     let mut found = Vec::new();
     if service.deploy.restart_policy.is_some() && !service.restart.is_empty() {
         found.push("`restart` has no effect, because `deploy.restart_policy` is set".to_owned());
-    } else if service.restart == "no" && !(is_migration && service.runs_once_if_awaited()) {
-        found.push(
-            "`restart: \"no\"` is read as by `docker stack deploy`, so tasks are restarted. To run \
-             them once as Compose does, set `deploy.restart_policy.condition: none`."
-                .to_owned(),
-        );
     }
     for need in service.depends_on.0.iter().filter(|it| !project.services.contains_key(&it.service))
     {
@@ -85,23 +73,66 @@ fn about_service(project: &Project, service: &Service, is_migration: bool) -> Ve
     found
 }
 
-/// Names the variables that the specification would give other values. The values may be passwords.
-fn other_environment(project: &Project, other: &Project) -> Option<String> {
-    let affected = project.services.iter().filter_map(|(name, service)| {
-        let theirs = &other.services.get(name)?.environment;
-        let differing = service
-            .environment
-            .iter()
-            .filter(|(key, value)| theirs.get(*key).and_then(Option::as_ref) != value.as_ref());
-        let keys = list(differing.map(|(key, _)| key.clone()))?;
-        Some(format!("{keys} (service {name})"))
-    });
+/// The warning if the user has not chosen a dialect, and the other one gives other values.
+fn other_reading(
+    loaded: &Loaded,
+    files: &[SourceFile<'_>],
+    options: &Options,
+    read_file: &dyn ReadFile,
+) -> Option<String> {
+    let (dialect, compat, text) = match (options.compat, loaded.dialect) {
+        (Compat::Both, Dialect::Swarm) => (
+            Dialect::Spec,
+            Compat::Spec,
+            "The file is read as by `docker stack deploy`: quotes, `$` and `#` in an env file are \
+             part of the value, and an empty value is taken from your environment. Compose and \
+             `skep up`",
+        ),
+        (Compat::Compose, _) => (
+            Dialect::Swarm,
+            Compat::Swarm,
+            "The file is read as by Docker Compose. `docker stack deploy` and Skep 0.7.0",
+        ),
+        _ => return None,
+    };
+    let other = load_as(dialect, files, &Options { compat, ..options.clone() }, read_file).ok()?;
     Some(format!(
-        "The file is read as by `docker stack deploy`: quotes, `$` and `#` in an env file are part \
-         of the value, and an empty value is taken from your environment. Compose would set these \
-         variables differently: {}. Choose a dialect with --compat=spec or --compat=swarm.",
-        list(affected)?
+        "{text} set these differently: {}. Choose a dialect with --compat=spec or --compat=swarm.",
+        differences(&loaded.project, &other.project)?
     ))
+}
+
+/// Names the [`settings`] in which two readings differ. Their values may be passwords.
+pub(crate) fn differences(project: &Project, other: &Project) -> Option<String> {
+    list(project.services.iter().filter_map(|(name, service)| {
+        let ours = settings(project, service);
+        let theirs = settings(other, other.services.get(name)?);
+        let mut keys = BTreeSet::new();
+        keys.extend(ours.symmetric_difference(&theirs).map(|(key, _)| key.clone()));
+        Some(format!("{} (service {name})", list(keys.into_iter())?))
+    }))
+}
+
+/// The names and values of the settings that select a service's credentials and data.
+fn settings<'a>(project: &'a Project, service: &'a Service) -> BTreeSet<(String, Vec<&'a str>)> {
+    let mut all = BTreeSet::new();
+    for (name, value) in &service.environment {
+        all.extend(value.as_deref().map(|value| (name.clone(), vec![value])));
+    }
+    for (key, words) in [("command", &service.command), ("entrypoint", &service.entrypoint)] {
+        all.insert((format!("`{key}`"), words.iter().map(String::as_str).collect()));
+    }
+    for mount in service.volumes.iter().filter(|mount| !mount.source.is_empty()) {
+        let name = project.volumes.get(&mount.source).map_or("", |volume| volume.name.as_str());
+        all.insert((format!("the volume at {}", mount.target), vec![mount.source.as_str(), name]));
+    }
+    for reference in &service.secrets {
+        let Some(secret) = project.secrets.get(&reference.source) else { continue };
+        let origin = if secret.external { &secret.name } else { &secret.file };
+        let place = vec![origin.as_str(), reference.target.as_str()];
+        all.insert((format!("the secret {}", reference.source), place));
+    }
+    all
 }
 
 fn unset_variables(files: &[SourceFile<'_>], env: &BTreeMap<String, String>) -> Option<String> {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use skep_api::{Device, ServiceOption, excerpt};
 
-use crate::{Project, Warning, volume};
+use crate::{Compat, Project, Warning, volume};
 
 /// Service keys that get a warning whatever their value, as in Docker's client.
 const UNSUPPORTED: &str = "
@@ -64,13 +64,14 @@ pub(crate) struct Ignored {
 
 impl Ignored {
     /// Adds the keys of a validated tree.
-    pub(crate) fn collect(&mut self, root: &Value) {
+    pub(crate) fn collect(&mut self, root: &Value, compat: Compat) {
         for service in select(root, "services.*") {
             self.add(service, UNSUPPORTED, |_| true);
             self.add(service, UNSUPPORTED_IF_SET, is_set);
             // Any other value applies, although Docker's client warns about it.
             let is_overridden = !service["deploy"]["restart_policy"].is_null();
-            if service.get("restart").is_some_and(|value| is_overridden || value == "no") {
+            let is_dropped = |value: &Value| compat == Compat::Swarm && value == "no";
+            if service.get("restart").is_some_and(|value| is_overridden || is_dropped(value)) {
                 self.unsupported.insert("restart".to_owned());
             }
             let deprecated = DEPRECATED.iter().filter(|(key, _)| service.get(key).is_some());

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::{Number, Value};
 
 use crate::template::{self, TemplateError};
-use crate::{ComposeError, Dialect};
+use crate::{Compat, ComposeError, Dialect};
 
 /// How much text the values with variables may expand to in one file: four times the largest file.
 const SUBSTITUTED_BYTES_MAX: usize = 16 << 20;
@@ -16,13 +16,17 @@ pub(crate) fn interpolate(
     mut root: Value,
     variables: &BTreeMap<String, String>,
     dialect: Dialect,
+    compat: Compat,
 ) -> Result<Value, ComposeError> {
     let mut bytes = 0;
     replace_texts(&mut root, &mut Vec::new(), &mut |text, path| {
         if !text.contains('$') {
             return Ok(None);
         }
-        let new = template::substitute(text, &|name| variables.get(name), dialect)
+        // Docker's dialect would drop the inner variable.
+        let is_nested = compat == Compat::Both && template::is_nested(text);
+        let syntax = if is_nested { Dialect::Spec } else { dialect };
+        let new = template::substitute(text, &|name| variables.get(name), syntax)
             .map_err(|error| invalid_format(&error, path))?;
         bytes += new.len();
         if bytes > SUBSTITUTED_BYTES_MAX {
@@ -270,8 +274,12 @@ mod tests {
             let wrong = TemplateError::Invalid(text.to_owned());
             assert_eq!(substitute(text, &variables()), Err(wrong), "{text}");
         }
-        let error =
-            interpolate(json!({"a": {"b": ["x", "${BAR:?set it}"]}}), &variables(), Dialect::Swarm);
+        let error = interpolate(
+            json!({"a": {"b": ["x", "${BAR:?set it}"]}}),
+            &variables(),
+            Dialect::Swarm,
+            Compat::Swarm,
+        );
         let error = error.expect_err("a required variable is empty");
         assert_eq!(
             error.message,
@@ -287,7 +295,8 @@ mod tests {
             "tty": "$B", "image": "$N", "read_only": "yes",
             "deploy": {"replicas": "${N}", "update_config": {"max_failure_ratio": "0.$N"}},
             "ports": [{"target": "80$N"}]}}});
-        let result = interpolate(tree, &variables(), Dialect::Swarm).expect("all set");
+        let result =
+            interpolate(tree, &variables(), Dialect::Swarm, Compat::Swarm).expect("all set");
         assert_eq!(
             result["services"]["a"],
             json!({"tty": true, "image": "3", "read_only": "yes",
@@ -296,7 +305,9 @@ mod tests {
         );
         let tree = json!({"services": {"a": {"tty": "$FOO"}}});
         assert_eq!(
-            interpolate(tree, &variables(), Dialect::Swarm).expect_err("not a boolean").message,
+            interpolate(tree, &variables(), Dialect::Swarm, Compat::Swarm)
+                .expect_err("not a boolean")
+                .message,
             "error while interpolating services.a.tty: failed to cast to expected type: invalid \
              boolean: first"
         );

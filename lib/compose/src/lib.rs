@@ -4,9 +4,8 @@
 //! v3 loader" (semantics part 12): what it accepts is accepted with the same result, what it refuses is
 //! refused with the same text, and [`print()`] writes what `docker stack config` writes, byte for byte,
 //! except that a port keeps its host address.
-//! The second is today's compose specification, as its reference implementation reads it; where the two
-//! disagree on a file that the first accepts, the first one wins. One loader reads both, and `dialect.rs`
-//! lists their differences.
+//! The second is today's compose specification, as its reference implementation reads it. The command
+//! selects one. One loader reads both, and `dialect.rs` lists their differences.
 //!
 //! ```text
 //! text --parse--> tree --interpolate--> tree --validate (schema)--> tree --decode--> Project

@@ -47,7 +47,7 @@ pub struct Options {
     pub home: Option<String>,
     /// Whether variables are interpolated.
     pub interpolation: Interpolation,
-    /// Which dialects are understood.
+    /// How the command reads them.
     pub compat: Compat,
     /// The profiles whose services are wanted, besides those in `COMPOSE_PROFILES`; `*` is all.
     pub profiles: Vec<String>,
@@ -55,13 +55,15 @@ pub struct Options {
     pub env_files: Vec<String>,
 }
 
-/// Which dialects of compose files are understood.
+/// How a command reads compose files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Compat {
-    /// Files that `docker stack deploy` accepts keep that meaning; others follow the compose
-    /// specification.
+    /// For `stack deploy`: as `docker stack deploy` does, except that a setting which that would
+    /// drop has Compose's meaning. So do files that it would refuse.
     #[default]
     Both,
+    /// For `skep up`: as [`Self::Spec`], with a warning where [`Self::Swarm`] gives other values.
+    Compose,
     /// That of `docker stack deploy` alone, with its errors.
     Swarm,
     /// The compose specification alone.
@@ -110,7 +112,7 @@ pub fn load(
 ) -> Result<Loaded, ComposeError> {
     match options.compat {
         Compat::Swarm => load_as(Dialect::Swarm, files, options, read_file),
-        Compat::Spec => {
+        Compat::Compose | Compat::Spec => {
             load_as(Dialect::Spec, files, &with_env_files(options, read_file)?, read_file)
         }
         Compat::Both => fallback::load(files, &with_env_files(options, read_file)?, read_file),
@@ -303,20 +305,20 @@ impl Loader<'_> {
         sources: Vec<Source>,
         scope: &Scope,
     ) -> Result<Project, ComposeError> {
-        let mut merged: Option<Project> = None;
+        let mut files: Vec<File> = Vec::new();
         for source in sources {
-            let File { name, root, marks, .. } = self.file(source, scope)?;
-            let project = self.decode(root).map_err(|error| self.place(error))?;
-            self.sources.clear();
-            if self.options.compat != Compat::Swarm
-                && let Some(path) = marks.keys().next()
-            {
-                self.decoder.notices.push(format!(
-                    "{name}: {}: Docker's dialect ignores `!reset` and `!override`. Apply them \
-                     with --compat=spec.",
-                    path.join(".")
-                ));
+            let mut file = self.file(source, scope)?;
+            if self.options.compat != Compat::Swarm {
+                file.root = merge::without_resets(file.root, &file.marks);
+                for earlier in &mut files {
+                    merge::remove_replaced(&mut earlier.root, &file.root, &file.marks);
+                }
             }
+            files.push(file);
+        }
+        let mut merged: Option<Project> = None;
+        for (file, (name, node)) in files.into_iter().zip(std::mem::take(&mut self.sources)) {
+            let project = self.decode(file.root).map_err(|error| place(error, &name, &node))?;
             merged = Some(match merged {
                 None => project,
                 Some(base) => merge::projects(base, project).map_err(|e| e.in_file(&name))?,
@@ -364,7 +366,7 @@ impl Loader<'_> {
             map.remove("version");
         }
         if self.options.interpolation == Interpolation::On {
-            root = interpolate::interpolate(root, &scope.env, self.dialect)?;
+            root = interpolate::interpolate(root, &scope.env, self.dialect, self.options.compat)?;
         }
         schema::validate(&root, self.rules.schema, version::minor(self.version.as_deref())?)?;
         if self.rules.merges_before_decoding {
@@ -383,7 +385,7 @@ impl Loader<'_> {
     }
 
     fn decode(&mut self, root: Value) -> Result<Project, ComposeError> {
-        self.ignored.collect(&root);
+        self.ignored.collect(&root, self.options.compat);
         let Value::Object(mut root) = root else {
             return Err(ComposeError::new("top-level object must be a mapping"));
         };

@@ -3,7 +3,7 @@
 //!
 //! The specification merges files as they are written. Docker's dialect merges their records, as
 //! trees that omit unset fields, so an empty string, `false` or 0 in a plain field never overrides
-//! (semantics part 12.4).
+//! (semantics part 12.4), unless [`remove_replaced`] has removed the earlier value.
 //!
 //! Two behaviours of Docker's client 28 are treated as bugs: it appends a later health check's
 //! command to the earlier one, and of several entries of one file with the same key (a port for TCP
@@ -104,6 +104,51 @@ pub(crate) fn without_resets(mut root: Value, marks: &Marks) -> Value {
         remove(&mut root, path);
     }
     root
+}
+
+/// Removes the values of an `earlier` file that a `later` one replaces in Compose, but that merging
+/// their records would keep.
+pub(crate) fn remove_replaced(earlier: &mut Value, later: &Value, marks: &Marks) {
+    for path in marks.keys() {
+        remove_named(earlier, path);
+    }
+    for section in ["services", "networks"] {
+        if let Some(entries) = earlier.get_mut(section) {
+            remove_zeroed(entries, &later[section]);
+        }
+    }
+}
+
+/// The last key may also name an entry of a list such as `[A=1, B]`.
+fn remove_named(node: &mut Value, path: &[String]) {
+    match (node, path) {
+        (Value::Array(items), [last]) => items.retain(|item| before_equals(item) != *last),
+        (Value::Object(map), [last]) => drop(map.remove(last)),
+        (Value::Object(map), [first, rest @ ..]) => {
+            if let Some(child) = map.get_mut(first) {
+                remove_named(child, rest);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Removes what `later` sets to `false`, 0 or an empty command. An empty text replaces nothing: it
+/// is usually an unset variable, and the earlier value may be a password.
+fn remove_zeroed(earlier: &mut Value, later: &Value) {
+    let Value::Object(earlier) = earlier else { return };
+    earlier.retain(|key, value| match later.get(key) {
+        Some(Value::Bool(flag)) => *flag,
+        Some(Value::Number(number)) => number.as_f64() != Some(0.0),
+        Some(Value::String(text)) => text != "0" && text != "0s",
+        Some(Value::Array(items)) if key == "command" || key == "entrypoint" => !items.is_empty(),
+        // A limit is replaced as a whole.
+        Some(inner) if key != "ulimits" => {
+            remove_zeroed(value, inner);
+            true
+        }
+        _ => true,
+    });
 }
 
 fn remove(node: &mut Value, path: &[String]) {

@@ -39,6 +39,11 @@ pub(crate) fn substitute<'a>(
     Substitution { lookup, rules: dialect.rules() }.fill(text, 0)
 }
 
+/// Whether a variable's default has another one, as in `${A:-${B}}`.
+pub(crate) fn is_nested(text: &str) -> bool {
+    text.replace("$$", "").split('}').any(|part| part.matches("${").count() > 1)
+}
+
 struct Substitution<'a, 'v> {
     lookup: &'a dyn Fn(&str) -> Option<&'v String>,
     rules: &'static Rules,

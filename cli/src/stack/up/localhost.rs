@@ -5,7 +5,6 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 
 use skep_build::stack::localhost::{self, Servers, expected_by, forward, only_servers};
-use skep_compose::Interpolation;
 
 use super::override_file;
 use crate::args::{self, ComposeFiles, Dialect};
@@ -42,7 +41,7 @@ fn find(args: &args::Up) -> Option<(Found, String, Servers)> {
         return None;
     }
     let is_compose_file = !files::is_marker(files::paths(given).ok()?.first()?);
-    let found = is_compose_file.then(|| files::load(given, Interpolation::On))?.ok()?;
+    let found = is_compose_file.then(|| files::load_for_up(given))?.ok()?;
     let servers = only_servers(&found.loaded.project)?;
     let is_here = Path::new(&found.dir) == std::env::current_dir().ok()?;
     let marker = files::marker(&found.dir).filter(|_| is_here)?;
@@ -50,7 +49,7 @@ fn find(args: &args::Up) -> Option<(Found, String, Servers)> {
     let merged = override_file::added_to(given);
     let alone =
         override_file::added_to(&ComposeFiles { files: vec![marker.clone()], ..given.clone() });
-    let load = |files| files::load(files, Interpolation::On).map(|it| it.loaded.project.services);
+    let load = |files| files::load_for_up(files).map(|it| it.loaded.project.services);
     let is_for_project = merged.files.is_empty()
         || (merged.files.last() == alone.files.last()
             && match load(&alone) {

@@ -48,7 +48,8 @@ pub(crate) fn convert(
         read_only: service.read_only,
         stop_grace_period: optional("stop_grace_period", service.stop_grace_period)
             .map_err(at("stop_grace_period"))?,
-        healthcheck: healthcheck(service.healthcheck.as_ref()).map_err(at("healthcheck"))?,
+        healthcheck: healthcheck(service.healthcheck.as_ref(), compat)
+            .map_err(at("healthcheck"))?,
         registry_auth: None,
     };
     let restart_key =
@@ -58,7 +59,7 @@ pub(crate) fn convert(
         limits: limits(deploy.resources.limits.as_ref()).map_err(at("deploy.resources.limits"))?,
         reservations: reservations(deploy.resources.reservations.as_ref())
             .map_err(at("deploy.resources.reservations"))?,
-        restart: restart(service).map_err(at(restart_key))?,
+        restart: restart(service, compat).map_err(at(restart_key))?,
         placement: placement(&deploy.placement),
         networks: networks::attachments(stack, key, service, project).map_err(at("networks"))?,
         log_driver: service.logging.as_ref().map(|logging| LogDriver {
@@ -248,10 +249,13 @@ fn optional(name: &str, value: Option<GoDuration>) -> Result<Option<Duration>, C
     value.map(|value| duration(name, value)).transpose()
 }
 
-fn healthcheck(source: Option<&model::Healthcheck>) -> Result<Option<Healthcheck>, ComposeError> {
+fn healthcheck(
+    source: Option<&model::Healthcheck>,
+    compat: Compat,
+) -> Result<Option<Healthcheck>, ComposeError> {
     let Some(source) = source else { return Ok(None) };
     if source.disable {
-        return match source.test.is_empty() {
+        return match source.test.is_empty() || compat != Compat::Swarm {
             true => {
                 let test = vec!["NONE".to_owned()];
                 Ok(Some(Healthcheck { test, ..Healthcheck::default() }))
@@ -309,10 +313,10 @@ fn reservations(source: Option<&model::Reservations>) -> Result<Resources, Compo
 }
 
 /// `deploy.restart_policy`, else what `restart` means in a swarm, else the default.
-fn restart(service: &Service) -> Result<RestartPolicy, ComposeError> {
+fn restart(service: &Service, compat: Compat) -> Result<RestartPolicy, ComposeError> {
     let default = RestartPolicy::default();
     let Some(policy) = &service.deploy.restart_policy else {
-        return single_machine_restart(&service.restart);
+        return single_machine_restart(&service.restart, compat);
     };
     let condition = match policy.condition.as_str() {
         "" | "any" => RestartCondition::Any,
@@ -332,9 +336,9 @@ fn restart(service: &Service) -> Result<RestartPolicy, ComposeError> {
     })
 }
 
-/// `always`, `unless-stopped`, `on-failure[:3]`. `no` gives no policy, which in a swarm is the
-/// default, `any`: Docker's behaviour, and why `stack deploy` warns of the key.
-fn single_machine_restart(text: &str) -> Result<RestartPolicy, ComposeError> {
+/// `always`, `unless-stopped`, `on-failure[:3]`. Docker's client drops `no`, which leaves a swarm's
+/// default, `any`.
+fn single_machine_restart(text: &str, compat: Compat) -> Result<RestartPolicy, ComposeError> {
     let (name, count) = match text.split_once(':') {
         Some(("", _)) => {
             return Err(ComposeError::new(
@@ -357,6 +361,9 @@ fn single_machine_restart(text: &str) -> Result<RestartPolicy, ComposeError> {
     })?;
     let default = RestartPolicy::default();
     match name {
+        "no" if compat != Compat::Swarm => {
+            Ok(RestartPolicy { condition: RestartCondition::None, ..default })
+        }
         "" | "no" => Ok(default),
         "always" | "unless-stopped" => Ok(RestartPolicy { max_attempts, ..default }),
         "on-failure" => {

@@ -175,7 +175,7 @@ impl super::Service {
     /// ends by itself.
     pub(crate) fn runs_once_if_awaited(&self) -> bool {
         self.deploy.restart_policy.is_none()
-            && matches!(self.restart.as_str(), "" | "no")
+            && self.restart.is_empty()
             && !self.deploy.mode.ends_with("-job")
     }
 }

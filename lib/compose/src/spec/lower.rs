@@ -105,7 +105,7 @@ fn put(service: &mut Map<String, Value>, place: &[&str], value: Value) {
     }
 }
 
-/// `restart: no` is honoured here; `docker stack deploy` treats it as unset.
+/// `restart: no` becomes a policy, so that a printed project also keeps it in Docker's swarms.
 fn restart(service: &mut Map<String, Value>) {
     if service.get("restart").and_then(Value::as_str) == Some("no") {
         service.remove("restart");

@@ -9,7 +9,7 @@ use skep_api::{
     Protocol, PublishMode, RestartCondition, ServiceSpec, UpdateFailureAction, UpdateOrder,
 };
 use skep_compose::{
-    ComposeError, Conversion, Options, ReadFile, SourceFile, StackSpec, convert, load,
+    Compat, ComposeError, Conversion, Options, ReadFile, SourceFile, StackSpec, convert, load,
 };
 
 struct Files;
@@ -181,7 +181,7 @@ fn behaviour_181_deploy_is_converted() {
 #[test]
 fn behaviour_179_the_policy_of_a_single_machine_is_converted() {
     for (text, condition, attempts) in [
-        ("no", RestartCondition::Any, 0),
+        ("no", RestartCondition::None, 0),
         ("always", RestartCondition::Any, 0),
         ("unless-stopped", RestartCondition::Any, 0),
         ("on-failure", RestartCondition::OnFailure, 0),
@@ -248,10 +248,6 @@ fn behaviour_179_and_180_and_183_what_does_not_fit_together_is_refused_with_dock
             "service a: replicas can only be used with replicated or replicated-job mode",
         ),
         (
-            "image: x, healthcheck: {disable: true, test: x}",
-            "service a: test and disable can't be set at the same time",
-        ),
-        (
             "image: x, volumes: [{type: tmpfs, source: s, target: /t}]",
             "service a: invalid tmpfs source, source must be empty",
         ),
@@ -310,7 +306,7 @@ fn keys_without_effect_are_listed() {
     let text = "services: {a: {image: x, restart: no, build: .}, b: {image: x, privileged: true, \
         expose: [1], container_name: c}}"
         .replace("restart: no", "restart: 'no'");
-    let options = Options::default();
+    let options = Options { compat: Compat::Swarm, ..Options::default() };
     let files = [SourceFile { name: "c", text: &text }];
     let loaded = load(&files, &options, &Files).expect("good");
     let warnings: Vec<String> = loaded.warnings.iter().map(ToString::to_string).collect();

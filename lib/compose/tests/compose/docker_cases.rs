@@ -81,14 +81,18 @@ fn actual(directory: &Path, env: BTreeMap<String, String>, compat: Compat) -> Ou
     }
 }
 
+/// The cases in which Docker drops a setting that Compose applies.
+const DROPPING: [&str; 4] =
+    ["interp-nested", "merge-bool-false", "merge-everything", "merge-zero-values"];
+
 #[test]
 fn every_case_comes_out_as_from_docker() {
     let dirs = case_dirs();
     assert!(dirs.len() > 60, "cases are missing: {}", dirs.len());
     for directory in dirs {
         let (env, expected) = expected(&directory);
-        if expected.rc == 0 {
-            // Files that Docker accepts keep their meaning with both dialects enabled.
+        if expected.rc == 0 && !DROPPING.iter().any(|name| directory.ends_with(name)) {
+            // `stack deploy` keeps Docker's meaning.
             let both = actual(&directory, env.clone(), Compat::Both);
             assert_eq!(both, expected, "{}", directory.display());
         }

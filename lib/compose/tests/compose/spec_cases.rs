@@ -58,18 +58,6 @@ fn other_files_stand_in_for_dot_env() {
 }
 
 #[test]
-fn a_merge_tag_that_is_ignored_gets_a_warning() {
-    for tag in ["!reset", "!override"] {
-        let source = format!("services: {{a: {{image: a, ports: {tag} []}}}}");
-        let warns = |compat| {
-            let loaded = text_with(&source, &[], Options { compat, ..Options::default() });
-            format!("{:?}", loaded.unwrap().warnings).contains("services.a.ports")
-        };
-        assert_eq!([Compat::Both, Compat::Spec, Compat::Swarm].map(warns), [true, false, false]);
-    }
-}
-
-#[test]
 fn services_extend_others() {
     let loaded = text_with(
         "services: {a: {extends: {file: b.yaml, service: b}, ports: ['8000:8000'], \

@@ -74,8 +74,7 @@ fn the_user_is_warned_where_compose_and_swarm_differ() {
     let files = [("a.env", &b"PASSWORD=\"hunter2\"\nSAME=1"[..])];
     let warning = advice("    env_file: a.env", &files);
     assert!(warning.contains(": PASSWORD (service web).") && !warning.contains("hunter2"));
-    let warning = advice("    restart: 'no'", &[]);
-    assert!(warning.contains("so tasks are restarted") && !warning.contains("Ignoring"));
+    assert_eq!(advice("    restart: 'no'", &[]), "");
     assert_eq!(advice("    restart: always\n    environment: {A: b}", &[]), "");
 }
 

@@ -5,6 +5,7 @@
 mod fuzz;
 mod limits;
 mod mistakes;
+mod readings;
 mod settings;
 
 use std::io;
