@@ -1,6 +1,6 @@
 //! Builds a Go command as a WASI preview 1 module, with the edits of [`crate::plan::go`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -146,7 +146,7 @@ async fn build_adapted(
         go.env("GOROOT", &link).env("GOTOOLCHAIN", "local");
         toolchain.goroot = link;
     }
-    overlay.adapt_library(&toolchain)?;
+    overlay.adapt_library(&toolchain, packages)?;
     let others = overlay.adapt_packages(&toolchain, packages)?;
     let home =
         job.docker.start.and_then(|it| it.go.as_ref()).map_or(Path::new("/"), |it| &*it.home);
@@ -210,15 +210,15 @@ impl Overlay {
         Ok(())
     }
 
-    fn adapt_library(&mut self, toolchain: &Toolchain) -> Result<()> {
+    fn adapt_library(&mut self, toolchain: &Toolchain, packages: &[Package]) -> Result<()> {
         let library = toolchain.goroot.join("src");
         for (package, file) in go::LIBRARY {
             self.put(library.join(package).join(ADDED), file)?;
         }
-        for file in BTreeSet::from(go::EDITS.map(|[file, ..]| file)) {
-            let path = library.join(file);
-            let edited = go::edit(file, text(&path), &toolchain.goversion)?;
-            self.put(path, &edited)?;
+        for package in packages {
+            for (file, edited) in package.edited(&toolchain.goversion, &text)? {
+                self.put(library.join(&package.import_path).join(file), &edited)?;
+            }
         }
         Ok(())
     }

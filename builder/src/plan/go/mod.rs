@@ -3,6 +3,7 @@
 //! Go's library has no sockets in WASI. The files of `builder/go/` add them through Go's `-overlay`,
 //! so nothing changes on disk. The build fails if an edit does not apply.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
@@ -11,7 +12,7 @@ use serde::Deserialize;
 use crate::diagnostics::{Error, Result};
 
 /// The minor versions of Go 1 with which the edits are tested.
-pub(crate) const TESTED: RangeInclusive<u32> = 22..=26;
+pub(crate) const TESTED: RangeInclusive<u32> = 22..=27;
 /// The name of the file that is added to a package.
 pub(crate) const ADDED: &str = "skep.go";
 /// The fields of [`Package`].
@@ -33,39 +34,36 @@ pub(crate) const LIBRARY: [(&str, &str); 8] = [
 /// The result of setting a socket option, and the only text that an edit may find several times.
 const NO_OPTION: &str = "syscall.ENOPROTOOPT";
 
-/// A file of the standard library, a text in it, and its replacement, in which `$0` is that text.
-pub(crate) const EDITS: [[&str; 3]; 21] = [
-    ["runtime/proc.go", "if pp.schedtick%61 == 0 &&", "pollIfDue(); $0"],
-    ["syscall/syscall_wasip1.go", "ProcExit(128 + int32(signum))", "if !survives(signum) { $0 }"],
-    ["net/net_fake.go", "func socket(", "func inProcessSocket("],
-    ["net/fd_fake.go", "type netFD struct {", "$0 isAccepted bool"],
-    ["net/fd_fake.go", "newFD(\"tcp\", d)", "acceptedFD(d)"],
-    ["net/fd_fake.go", "netFD) Close()", "netFD) closeDescriptor()"],
+/// A package of the standard library, a text in it, and its replacement, in which `$0` is that text.
+/// Go moves code between files, so a file follows the package only if others have the text too.
+const EDITS: [[&str; 3]; 21] = [
+    ["runtime", "if pp.schedtick%61 == 0 &&", "pollIfDue(); $0"],
+    ["syscall", "ProcExit(128 + int32(signum))", "if !survives(signum) { $0 }"],
+    ["net", "func socket(", "func inProcessSocket("],
+    ["net", "type netFD struct {", "$0 isAccepted bool"],
+    ["net", "newFD(\"tcp\", d)", "acceptedFD(d)"],
+    ["net", "netFD) Close()", "netFD) closeDescriptor()"],
     [
-        "net/tcpsock_posix.go",
+        "net",
         "listenTCP(ctx context.Context, laddr *TCPAddr) (*TCPListener, error) {",
         "$0 allowListening()",
     ],
-    ["net/lookup_unix.go", "Resolver) lookupHost(", "Resolver) lookupHostWithDNS("],
-    ["net/lookup_unix.go", "Resolver) lookupIP(", "Resolver) lookupIPWithDNS("],
-    ["net/sockopt_fake.go", NO_OPTION, "withoutEffect($0)"],
-    ["net/tcpsockopt_stub.go", NO_OPTION, "withoutEffect($0)"],
-    ["net/http/server.go", "conn) serve(ctx context.Context) {", "$0 noteServer(c.server)"],
+    ["net", "Resolver) lookupHost(", "Resolver) lookupHostWithDNS("],
+    ["net", "Resolver) lookupIP(", "Resolver) lookupIPWithDNS("],
+    ["net sockopt_fake.go", NO_OPTION, "withoutEffect($0)"],
+    ["net tcpsockopt_stub.go", NO_OPTION, "withoutEffect($0)"],
+    ["net/http", "conn) serve(ctx context.Context) {", "$0 noteServer(c.server)"],
     // Both would spin, because they wait for a thread.
-    ["os/signal/signal_unix.go", "watchSignalLoop = loop", "watchSignalLoop = watchStop"],
-    ["os/signal/signal.go", "\tsignalWaitUntilIdle()", ""],
-    ["crypto/x509/root_unix.go", "func loadSystemRoots(", "func loadRootFiles("],
+    ["os/signal", "watchSignalLoop = loop", "watchSignalLoop = watchStop"],
+    ["os/signal", "\tsignalWaitUntilIdle()", ""],
+    ["crypto/x509", "func loadSystemRoots(", "func loadRootFiles("],
+    ["crypto/x509", "opts.Roots = systemRootsPool()", "opts.Roots = rootsFor(opts.DNSName)"],
+    ["time", "func initLocal(", "func initWithoutZone("],
+    ["os/signal", "signal_ignored(uint32(sig))", "ignored[sig]"],
+    ["os/signal", "signal_ignore(uint32(sig))", "ignored[sig] = true"],
+    ["os/signal", "signal_enable(uint32(sig))", "delete(ignored, sig)"],
     [
-        "crypto/x509/verify.go",
-        "opts.Roots = systemRootsPool()",
-        "opts.Roots = rootsFor(opts.DNSName)",
-    ],
-    ["time/zoneinfo_wasip1.go", "func initLocal(", "func initWithoutZone("],
-    ["os/signal/signal_unix.go", "signal_ignored(uint32(sig))", "ignored[sig]"],
-    ["os/signal/signal_unix.go", "signal_ignore(uint32(sig))", "ignored[sig] = true"],
-    ["os/signal/signal_unix.go", "signal_enable(uint32(sig))", "delete(ignored, sig)"],
-    [
-        "os/sys_bsd.go",
+        "os",
         "name, err = syscall.Sysctl(\"kern.hostname\")",
         "if name, _ = syscall.Getenv(\"HOSTNAME\"); name == \"\" { name = \"localhost\" }",
     ],
@@ -183,6 +181,35 @@ impl Package {
         names.iter().map(move |name| read(&self.dir.join(name)))
     }
 
+    /// The files that [`EDITS`] change in it, by name. Their lines keep their numbers.
+    pub(crate) fn edited(&self, version: &str, read: Read<'_>) -> Result<BTreeMap<&str, String>> {
+        let mut edited = BTreeMap::<&str, String>::new();
+        for [place, old, new] in EDITS {
+            let (package, file) = place.split_once(' ').unwrap_or((place, ""));
+            if package != self.import_path {
+                continue;
+            }
+            let mut count = 0;
+            for name in self.go_files.iter().filter(|it| file.is_empty() || *it == file) {
+                let text = edited.get(name.as_str()).cloned();
+                let text = text.unwrap_or_else(|| read(&self.dir.join(name)));
+                if text.contains(old) {
+                    count += text.matches(old).count();
+                    edited.insert(name.as_str(), text.replace(old, &new.replace("$0", old)));
+                }
+            }
+            if count == 0 || (count > 1 && old != NO_OPTION) {
+                let ((first, last), old) = (TESTED.into_inner(), old.trim());
+                let text =
+                    format!("cannot adapt {package} of {version}: it has `{old}` {count} times");
+                let hint =
+                    format!("use Go 1.{first} to 1.{last}, such as with GOTOOLCHAIN=go1.{last}.0");
+                return Err(Error::new(text).hint(hint));
+            }
+        }
+        Ok(edited)
+    }
+
     /// The name and text of the file that it needs for WASI.
     pub(crate) fn addition(&self, read: Read<'_>) -> Option<(&str, String)> {
         for [_, old, new] in PACKAGE_EDITS.into_iter().filter(|it| it[0] == self.import_path) {
@@ -284,23 +311,6 @@ pub(crate) fn main_package(packages: &[Package]) -> Result<&Package> {
     }
 }
 
-/// The text of a file of [`EDITS`], with those edits. Its lines keep their numbers.
-pub(crate) fn edit(file: &str, mut text: String, version: &str) -> Result<String> {
-    for [_, old, new] in EDITS.into_iter().filter(|[name, ..]| *name == file) {
-        let count = text.matches(old).count();
-        if count == 0 || (count > 1 && old != NO_OPTION) {
-            let (first, last) = TESTED.into_inner();
-            let old = old.trim();
-            return Err(Error::new(format!(
-                "cannot adapt {file} of {version}: it does not have `{old}` exactly once"
-            ))
-            .hint(format!("use Go 1.{first} to 1.{last}, such as with GOTOOLCHAIN=go1.{last}.0")));
-        }
-        text = text.replace(old, &new.replace("$0", old));
-    }
-    Ok(text)
-}
-
 /// Whether a running program may open this file of its project.
 pub(crate) fn is_data(path: &Path) -> bool {
     let is_code = path.extension().is_some_and(|it| it == "go" || it == "wasm");
@@ -387,12 +397,31 @@ mod tests {
     }
 
     #[test]
-    fn an_edit_must_match_once() {
-        let edited = |text: &str| edit("net/net_fake.go", text.to_owned(), "go1.99").ok();
-        assert_eq!(edited("func socket()").as_deref(), Some("func inProcessSocket()"));
-        assert_eq!(["", "func socket() func socket()"].map(edited), [None, None]);
-        let options = edit("net/sockopt_fake.go", NO_OPTION.repeat(2), "go1.99").unwrap();
-        assert_eq!(options.matches("withoutEffect(").count(), 2);
+    fn an_edit_must_match_once_in_any_file_of_its_package() {
+        let edited = |package: &str, files: &[&str]| {
+            let list = packages(json!([{"ImportPath": package, "GoFiles": files}]));
+            let edited = list[0].edited("go1.99", &read).map_err(|it| it.message)?;
+            Ok::<_, String>(Vec::from_iter(edited.into_values()).join("|"))
+        };
+        let (load, pool) = ("func loadSystemRoots()", "opts.Roots = systemRootsPool()");
+        let new = ["func loadRootFiles()", "opts.Roots = rootsFor(opts.DNSName)"];
+        assert_eq!(edited("crypto/x509", &[load, pool, "other"]), Ok(new.join("|")));
+        assert_eq!(edited("crypto/x509", &[&format!("{load} {pool}")]), Ok(new.join(" ")));
+        for (files, count) in [(&[pool][..], 0), (&[load, pool, "func loadSystemRoots(a)"][..], 2)]
+        {
+            let error = edited("crypto/x509", files).unwrap_err();
+            assert!(error.ends_with(&format!("`func loadSystemRoots(` {count} times")), "{error}");
+        }
+        assert_eq!(edited("crypto", &[load]), Ok(String::new()));
+
+        let own = EDITS.iter().filter(|it| it[0] == "net").map(|it| it[1]);
+        let code = String::from_iter(own.chain([NO_OPTION]));
+        let files = ["other.go", "sockopt_fake.go", "tcpsockopt_stub.go"];
+        let list = packages(json!([{"ImportPath": "net", "GoFiles": files}]));
+        let text =
+            |it: &Path| if it.ends_with(files[0]) { code.clone() } else { NO_OPTION.repeat(2) };
+        let net = list[0].edited("go1.99", &text).unwrap();
+        assert_eq!(files.map(|it| net[it].matches("withoutEffect(").count()), [0, 2, 2]);
         let versions = ["go1.20", "go1.26.3", "go1.27rc1", "devel"].map(minor_version);
         assert_eq!(versions, [Some(20), Some(26), Some(27), None]);
     }
