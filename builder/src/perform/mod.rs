@@ -15,6 +15,7 @@ mod sources;
 mod spin;
 mod tools;
 mod transcript;
+mod variables;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -32,12 +33,12 @@ pub use self::interpreted::{Image as InterpretedImage, export_interpreters, shel
 pub use self::spin::Image as SpinImage;
 use self::tools::read;
 pub use self::transcript::Transcript;
+pub use self::variables::inherited_variables;
 use crate::diagnostics::{ACCEPT_ARGUMENT, Error, Origin, Report, Result, Unknowns};
 use crate::facts::{Facts, Purpose};
 use crate::plan::dockerfile::choice::DOCKERFILE_ARGUMENT;
 use crate::plan::hosts::PathRules;
 use crate::plan::stack::exports::Role;
-use crate::plan::stack::withheld;
 use crate::plan::{self, Plan, Request, Service, marker, scope};
 
 pub const INSTALL_RUST_TARGET: &str = "rustup target add wasm32-wasip2";
@@ -138,14 +139,6 @@ pub fn compose_file(marker: &Path, tenant: Option<&str>) -> Result<String> {
     let sources =
         plan::rust::names_tokio(&facts).then(|| read(plan::component::CARGO)).transpose()?;
     plan::stack::generated::compose_file(&facts, sources.as_ref().unwrap_or(&facts), tenant)
-}
-
-/// Those of the shell's variables that the code of the Rust or Go server in `directory` names.
-pub fn named_variables(directory: &Path, names: Vec<String>) -> Result<Vec<String>> {
-    let top = Facts::read(directory, Purpose::Build, &scope::top_level)?;
-    let Some(language) = withheld::language(&top) else { return Ok(Vec::new()) };
-    let all = Facts::read(directory, Purpose::Build, &scope::of_server(false))?;
-    Ok(withheld::variables(&all, language, names))
 }
 
 impl Job<'_> {

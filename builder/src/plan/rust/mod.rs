@@ -10,6 +10,7 @@
 //! A crate that cannot work is compiled without its code if nothing uses it: its users are edited to
 //! do without it, or are the project's own crates and never name it.
 
+pub(crate) mod environment;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +22,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use skep_api::map_of;
 
+pub(crate) use self::environment::variables;
 use super::component::CARGO;
 use super::follow::is_among;
 use crate::diagnostics::{Error, Result};
@@ -300,18 +302,6 @@ pub(crate) fn names_tokio(facts: &Facts) -> bool {
     let has_members = !manifest["workspace"]["members"].is_null();
     !manifest["dependencies"]["tokio"].is_null()
         || (has_members && [CARGO, "Cargo.lock"].iter().any(|it| text(it).contains("tokio")))
-}
-
-/// The variables that the project's own settings give the program under `cargo run`. In a task, the project is at `/`.
-pub(crate) fn variables(facts: &Facts) -> Vec<(String, String)> {
-    let text = facts.text(".cargo/config.toml").unwrap_or_default();
-    let settings: Value = toml::from_str(&text).unwrap_or_default();
-    let all = settings["env"].as_object().into_iter().flatten().filter_map(|(name, it)| {
-        let value = it.as_str().or(it["value"].as_str())?;
-        let base = Path::new(if it["relative"] == true { "/" } else { "" });
-        Some((name.clone(), base.join(value).display().to_string()))
-    });
-    all.collect()
 }
 
 impl std::fmt::Display for Package {

@@ -1,5 +1,6 @@
 //! The settings that a compiled server reads, and that no image has because they may hold passwords: files, and the shell's variables.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 use crate::facts::Facts;
 use crate::formats::names;
 use crate::plan::follow::is_among;
-use crate::plan::rust;
+use crate::plan::rust::{self, environment::Setting};
 
 /// Those of the files that count as settings if git ignores them.
 const EXTENSIONS: [&str; 5] = ["ini", "json", "toml", "yaml", "yml"];
@@ -25,6 +26,17 @@ pub(crate) struct Language {
     /// A project with one of these libraries reads `defaults` without naming them.
     libraries: &'static [&'static str],
     defaults: &'static [&'static str],
+}
+
+/// A variable that a server gets from this machine.
+pub struct Inherited {
+    pub name: String,
+    /// `None` if a service cannot have the value.
+    pub value: Option<String>,
+    /// The value in the generated compose file. A service with any other has it from an override file.
+    pub replaces: Option<String>,
+    /// For messages: `the shell's` or `Cargo's`.
+    pub source: &'static str,
 }
 
 pub(super) const GO: Language = Language {
@@ -59,7 +71,7 @@ fn code_of(facts: &Facts, language: &Language) -> String {
 }
 
 /// Those of `names` that the code has as a string, or whose first word it gives a library as the prefix.
-pub(crate) fn variables(facts: &Facts, language: &Language, mut names: Vec<String>) -> Vec<String> {
+fn variables(facts: &Facts, language: &Language, mut names: Vec<String>) -> Vec<String> {
     let code = code_of(facts, language);
     let upper = code.to_uppercase().replace("_\")", "\")");
     names.retain(|name| {
@@ -71,14 +83,45 @@ pub(crate) fn variables(facts: &Facts, language: &Language, mut names: Vec<Strin
         let forms = [format!("\"{name}\""), format!(":\"{name},"), format!("${{{name}}}")];
         (has_prefix || forms.iter().any(|it| code.contains(it)))
             && name.starts_with(|it: char| it.is_ascii_uppercase())
-            && !is_among(OF_MACHINE, name)
-            && !OF_TOOLS.iter().any(|it| name.starts_with(it))
+            && !is_of_machine(name)
     });
     names
 }
 
+fn is_of_machine(name: &str) -> bool {
+    is_among(OF_MACHINE, name) || OF_TOOLS.iter().any(|it| name.starts_with(it))
+}
+
+/// The variables that the code or the project's own `[env]` names, with the values that `cargo run` or `go run`
+/// would choose. `directory` is the project's, as the shell names it.
+pub(crate) fn inherited(
+    (facts, directory): (&Facts, &Path),
+    language: &Language,
+    exported: &BTreeMap<String, Option<String>>,
+    settings: &BTreeMap<String, Setting>,
+) -> Vec<Inherited> {
+    let mut own: BTreeMap<String, String> = rust::variables(facts).into_iter().collect();
+    own.retain(|name, _| settings.contains_key(name) && !is_of_machine(name));
+    let known = exported.keys().chain(settings.keys()).cloned().collect();
+    let named = variables(facts, language, known);
+    let names = BTreeSet::from_iter(named.into_iter().chain(own.keys().cloned()));
+    let choose = |name: String| {
+        let (setting, replaces) = (settings.get(&name), own.get(&name).cloned());
+        let (source, value, project) = match exported.get(&name) {
+            Some(value) if !setting.is_some_and(|it| it.is_forced) => {
+                ("the shell's", value.as_ref(), directory)
+            }
+            _ if replaces.is_some() => return None,
+            _ => ("Cargo's", Some(&setting?.value), facts.root.as_path()),
+        };
+        let value = value.and_then(|it| in_task(it, &project.to_string_lossy()));
+        Some(Inherited { name, value, replaces, source })
+    };
+    names.into_iter().filter_map(choose).collect()
+}
+
 /// An exported value for a task, in which the project is at `/`. A service would take `{{` for a template.
-pub fn in_task(value: &str, directory: &str) -> Option<String> {
+pub(crate) fn in_task(value: &str, directory: &str) -> Option<String> {
     let start = format!("{}/", directory.trim_end_matches('/'));
     // After a host's name or another directory, it is a part of another path.
     let own = value.split_once(&start).filter(|it| !it.0.ends_with(char::is_alphanumeric));

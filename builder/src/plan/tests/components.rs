@@ -142,9 +142,46 @@ fn a_server_gets_the_variables_that_its_code_names() {
         ("go.mod>|a.go>`env:\"TOKEN,required\"` \"${USER_URL}\"", "TOKEN USER_URL"),
         ("Cargo.toml>|src/lib.rs>\"TOKEN\"", ""),
     ] {
-        let found = crate::named_variables(project(files).path(), names.clone().collect());
-        assert_eq!(found.unwrap().join(" "), expected, "{files}");
+        let exported = names.clone().map(|name| (name, Some(String::new()))).collect();
+        let found = crate::inherited_variables(project(files).path(), &exported).unwrap();
+        assert_eq!(
+            Vec::from_iter(found.into_iter().map(|it| it.name)).join(" "),
+            expected,
+            "{files}"
+        );
     }
+}
+
+#[test]
+fn a_rust_server_gets_the_values_that_cargo_run_would_choose() {
+    let top = project(
+        "app/Cargo.toml>dependencies.tokio = '1'|\
+         app/src/main.rs>\"OUTER\" \"PAGES\" \"OWN\" \"FORCED\" \"PERSONAL\"|\
+         app/.cargo/config>include = ['a.toml', { path = 'b.toml' }, { path = 'c.toml', optional = true }]\n\
+         [env]\nOWN = 'own'\nLOG = 'own'\nTMPDIR = '/data'\nFORCED = { value = 'own', force = true }|\
+         app/.cargo/config.toml>env.UNREAD = 'a'|\
+         app/.cargo/a.toml>include = ['b.toml']\nenv = { OWN = 'a', LATER = 'a' }|\
+         app/.cargo/b.toml>include = ['a.toml']\nenv.LATER = 'b'|\
+         .cargo/config.toml>[env]\nOWN = 'outer'\nOUTER = 'outer'\nUNNAMED = 'outer'\n\
+         PAGES = { value = 'app/pages', relative = true }|\
+         home/config.toml>env = { OUTER = 'home', PERSONAL = 'home' }",
+    );
+    let app = top.path().join("app");
+    let own = json!({"FORCED": "own", "LATER": "b", "LOG": "own", "OWN": "own", "TMPDIR": "/data"});
+    assert_eq!(compose(&app)["services"]["web"]["environment"], own);
+
+    let shell = ["FORCED", "LOG", "TMPDIR", "UNNAMED"].map(|it| (it, "shell".to_owned()));
+    let home = ("CARGO_HOME", top.path().join("home").display().to_string());
+    let exported = shell.into_iter().chain([home]).map(|it| (it.0.to_owned(), Some(it.1)));
+    let found = crate::inherited_variables(&app, &exported.collect()).unwrap();
+    let found = found.iter().map(|it| (&*it.name, it.value.as_deref(), it.replaces.as_deref()));
+    let expected = [
+        ("LOG", Some("shell"), Some("own")),
+        ("OUTER", Some("outer"), None),
+        ("PAGES", Some("/pages"), None),
+        ("PERSONAL", Some("home"), None),
+    ];
+    assert_eq!(Vec::from_iter(found), expected);
 }
 
 #[test]
