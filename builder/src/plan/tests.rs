@@ -11,6 +11,7 @@ mod guesses;
 mod kinds;
 mod nginx;
 mod packages;
+mod prebuilt;
 mod processes;
 mod settings;
 mod sites;

@@ -53,6 +53,10 @@ pub(crate) struct Build {
     /// Stage, entry point, `static:DIRECTORY`, `spa:DIRECTORY`, Cargo target, Go package or Spin profile
     #[arg(long)]
     pub(crate) target: Option<String>,
+    /// Accepted for Docker compatibility; every image is for WebAssembly
+    #[arg(long = "platform", value_name = "PLATFORM", hide = true)]
+    #[arg(value_parser = ["wasi/wasm", "wasi/wasm32", "wasip1/wasm", "wasip2/wasm"])]
+    _platform: Option<String>,
     /// Print each choice of the build, with the file and line that caused it; builds nothing
     #[arg(long, conflicts_with_all = ["push", "no_cache"])]
     pub(crate) plan: bool,

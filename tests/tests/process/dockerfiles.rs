@@ -3,7 +3,39 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use skep_tests::Daemon;
+use skep_tests::{Daemon, guest};
+
+#[test]
+fn a_scratch_dockerfile_runs_its_wasm_file_with_its_files_and_settings() -> Result<()> {
+    let (daemon, project) = (Daemon::start_swarm()?, tempfile::tempdir()?);
+    let write = |name: &str, text: &str| fs::write(project.path().join(name), text);
+    fs::create_dir(project.path().join("target"))?;
+    fs::copy(guest("files")?, project.path().join("target/menu.wasm"))?;
+    write("target/CACHEDIR.TAG", "")?;
+    write("today.txt", "soup")?;
+    write(
+        "Dockerfile",
+        r#"FROM scratch
+        ENV DAY=Monday
+        WORKDIR /data
+        COPY target/*.wasm /
+        COPY today.txt .
+        ENTRYPOINT ["/menu.wasm", "env", "DAY"]
+        CMD ["cat", "/data/today.txt"]"#,
+    )?;
+    let context = project.path().display().to_string();
+    let build = || daemon.skep(&["build", "--platform=wasi/wasm", "-t", "menu:1", &context]);
+    build()?.ok()?;
+    let usual = daemon.skep(&["run", "--rm", "menu:1"])?.ok()?;
+    assert_eq!(usual.trim_end(), "env DAY: Monday\ncat /data/today.txt: soup");
+    let other = daemon.skep(&["run", "--rm", "menu:1", "ls", "/data"])?.ok()?;
+    assert_eq!(other.trim_end(), "env DAY: Monday\nls /data: today.txt");
+
+    write(".dockerignore", "target")?;
+    let error = build()?.refused()?;
+    ensure!(error.contains("/menu.wasm is not a copy of a `.wasm` file"), "{error}");
+    Ok(())
+}
 
 #[test]
 fn a_service_that_ran_without_its_dockerfile_gets_none_of_it_unasked() -> Result<()> {

@@ -9,6 +9,7 @@ use std::path::Path;
 use skep_api::CollectMap;
 
 use super::Prepared;
+use super::prebuilt::add_modules;
 use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::facts::{Facts, Purpose};
 use crate::formats::decode;
@@ -47,10 +48,8 @@ impl<'a> Job<'a> {
         report: &mut Report,
     ) -> Result<Option<Prepared>> {
         let (file, service) = (self.dockerfile(), self.docker.service);
-        let name = match file.unwrap_or(DOCKERFILE) {
-            inline if inline.contains('\n') => "dockerfile_inline",
-            file => file.trim_start_matches("./"),
-        };
+        let name = file.unwrap_or(DOCKERFILE).trim_start_matches("./");
+        let name = if name.contains('\n') { "dockerfile_inline" } else { name };
         let has_file = file.is_some() && self.may_follow(report)?;
         let is_indirect = self.target.is_empty()
             && service.is_some_and(|it| !it.is_generated && it.is_indirect());
@@ -84,6 +83,7 @@ impl<'a> Job<'a> {
             let instructions = self.instructions(name);
             *rules = check_fallback(&context, facts, self.target, instructions, service, report)?;
         } else if has_file {
+            add_modules(&mut context, &facts.root, &self.instructions(name).unwrap_or_default());
             let reason = self.reason_to_pass(facts, name).map(Error::new);
             let layout = reason.clone().map_or(listed, Err).and_then(|()| {
                 let layout = self.layout(&context, facts, &mut own)?;

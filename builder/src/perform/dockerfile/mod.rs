@@ -1,6 +1,7 @@
 //! Lays out the files that a Dockerfile copies, and builds the project among them.
 
 mod choice;
+mod prebuilt;
 mod scripts;
 mod tree;
 

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use super::files;
 use super::go::Build;
+use super::prebuilt::is_module;
 use super::run::{Installs, Run};
 use crate::plan::follow::Command;
 
@@ -16,19 +17,17 @@ pub(super) struct Copies(BTreeMap<String, String>);
 impl Copies {
     /// Whether a compiler wrote `path`, or it is a copy of such a file.
     pub(super) fn is_binary(&self, path: &Path, go_builds: &[Build]) -> bool {
-        let is_in_profile =
-            path.parent().is_some_and(|it| it.ends_with("release") || it.ends_with("debug"));
-        let is_of_cargo =
-            is_in_profile && path.iter().any(|it| it == "target") && path.extension().is_none();
         file_name(path).filter(|it| !it.contains('*')).is_some_and(|name| {
-            is_of_cargo || self.0.contains_key(name) || go_builds.iter().any(|it| it.binary == name)
+            cargo_target(path).is_some()
+                || self.0.contains_key(name)
+                || go_builds.iter().any(|it| it.binary == name)
         })
     }
 
     /// Records a copy of the binary `from`, which keeps its name in a directory.
     pub(super) fn add(&mut self, from: &Path, to: &Path, is_directory: bool) {
         let to = if is_directory { from } else { to };
-        if let (Some(from), Some(to)) = (file_name(from), file_name(to)) {
+        if let (Some(from), Some(to)) = (cargo_target(from).or(file_name(from)), file_name(to)) {
             self.0.insert(to.to_owned(), self.original(from).to_owned());
         }
     }
@@ -53,8 +52,8 @@ impl Run<'_> {
                 && copies.is_binary(&path(name), go_builds)
         };
         match (command.step.program(), &operands[..]) {
-            ("strip" | "upx", [name]) => is_binary(name),
-            ("cp" | "mv", [from, to]) if is_binary(from) => {
+            ("strip" | "upx" | "wasm-strip", [name]) => is_binary(name),
+            ("cp" | "mv" | "wasm-opt" | "wasmedgec", [from, to]) if is_binary(from) => {
                 let is_directory = to.ends_with('/') || files::is_directory(known, &path(to));
                 copies.add(&path(from), &path(to), is_directory);
                 true
@@ -62,6 +61,15 @@ impl Run<'_> {
             _ => false,
         }
     }
+}
+
+/// The name of the target whose binary Cargo writes to `path`.
+fn cargo_target(path: &Path) -> Option<&str> {
+    let is_in_profile =
+        path.parent().is_some_and(|it| it.ends_with("release") || it.ends_with("debug"));
+    let is_binary = path.extension().is_none() || is_module(path);
+    let is_of_cargo = is_in_profile && is_binary && path.iter().any(|it| it == "target");
+    path.file_stem()?.to_str().filter(|_| is_of_cargo)
 }
 
 fn file_name(path: &Path) -> Option<&str> {

@@ -12,6 +12,7 @@ pub(crate) mod go;
 mod member;
 mod native;
 mod packages;
+pub(crate) mod prebuilt;
 mod privacy;
 mod pyproject;
 mod run;
@@ -87,7 +88,7 @@ pub(crate) struct Layout {
     pub(crate) generators: Vec<Rc<Script>>,
     /// What other scripts contribute, such as a front end.
     pub(crate) outputs: Vec<Output>,
-    /// The build target, and for Rust and Go the project's directory in the context.
+    /// The build target, and in the context a Rust or Go project's directory, or a finished `.wasm` file.
     pub(crate) target: (PathBuf, String),
     pub(crate) origin: Origin,
     /// A site's built files must pass these.
@@ -121,7 +122,8 @@ impl Layout {
         let (stage, installs) =
             stage::read(context, instructions, target, &Results::new(), report)?;
         let origin = context.origin(stage.line);
-        let Some(base) = stage.base else {
+        let module = prebuilt::module(context, &stage, service)?.map(|it| (it, String::new()));
+        let Some(base) = module.as_ref().map(|_| Base::Compiled).or(stage.base) else {
             let image = &stage.image;
             let error = Error::new(format!(
                 "{origin}: {image} is not an image of Node.js, Python, Rust, Go or nginx"
@@ -151,7 +153,7 @@ impl Layout {
             Base::Compiled => {
                 layout.add_mounts(context, report);
                 let unbuilt = || Some((go::module(&layout)?.1, String::new()));
-                layout.target = installs.program.or_else(unbuilt).unwrap_or_default();
+                layout.target = module.or(installs.program).or_else(unbuilt).unwrap_or_default();
                 (layout.go_builds, layout.copies) = (installs.go_builds, installs.copies);
                 // Go takes its working directory from there.
                 let directory = layout.root.display().to_string();
@@ -378,8 +380,9 @@ impl Layout {
 
     /// Those of the last stage's `files` that are beside the project.
     pub(crate) fn outside(&self, mut files: Files) -> Files {
-        files.retain(|path, _| {
+        files.retain(|path, source| {
             let is_built = match self.base {
+                Base::Compiled if source.path() == Some(&self.target.0) => true,
                 Base::Compiled => path.extension().is_some_and(|it| it == "rs" || it == "go"),
                 _ => path.starts_with(&self.root) || Path::new(&self.home).starts_with(path),
             };
@@ -413,8 +416,13 @@ impl Layout {
         });
         if self.base == Base::Compiled {
             process["WorkingDir"] = json!(self.stage.directory.to_string_lossy());
-            process["Entrypoint"] = json!(["app"]);
-            process["Cmd"] = json!(launch.map(|launch| &launch.command));
+            let all = launch.map_or(&[][..], |launch| launch.command.as_slice());
+            // The arguments of `ENTRYPOINT` stay when a service replaces those of `CMD`.
+            let fixed = self.stage.entrypoint.get(1..).filter(|it| all.starts_with(it));
+            let (fixed, rest) = all.split_at(fixed.map_or(0, <[String]>::len));
+            process["Entrypoint"] =
+                ["app"].into_iter().chain(fixed.iter().map(String::as_str)).collect();
+            process["Cmd"] = json!(launch.map(|_| rest));
         }
         process
     }

@@ -40,7 +40,7 @@ pub(crate) enum Base {
     Python,
     /// A web server, with the directory that it serves by default.
     Site(&'static str),
-    /// Rust or Go.
+    /// Rust, Go or a finished `.wasm` file.
     Compiled,
 }
 
