@@ -38,7 +38,7 @@ cargo xtask TASK
   dist [WHICH...]  packages for this machine, or for x86_64, aarch64, armv7 or all; full, worker,
                    edge or client. `dist --binary FILE EDITION` packages an existing binary
   release          a release in target/publish: --url URL [--key KEY] [--flat] [--packages DIR]
-                   [--wheels recent,NAME==VERSION...] [WHICH...]
+                   [--wheels recent,minutes=N,NAME==VERSION...] [WHICH...]
   manual           the manual as a site, in target/manual
   bench            one node's memory, times and size, then `bench apps`, `crates`, `peer`, `fleet` and `mesh`
   bench --quick    only the first of these, without idling for a minute
@@ -72,6 +72,7 @@ cargo xtask TASK
   soak signatures  images signed by cosign, which must be on PATH
   soak backup      a swarm rebuilt from a bucket of SeaweedFS, whose weed must be on PATH
   soak apps        apps built with the SDKs of Spin, wasmCloud and others, each on a swarm
+  soak newest      Go and Rust servers, with the Go on PATH and the newest releases of the edited crates
   soak device [--minutes 60] [--cuts 10]
                    sensors under QEMU, through an outage, power cuts and a package upgrade
   soak edge [PART] the conditions of edge devices: packages, ARM, NAT and slow links
@@ -125,6 +126,7 @@ fn main() -> ExitCode {
         ["soak", "signatures"] => soak::signatures::run(),
         ["soak", "backup"] => soak::backup::run(),
         ["soak", "apps"] => soak::apps::run(),
+        ["soak", "newest"] => soak::newest::run(),
         ["soak", "device", options @ ..] => soak::device::run(options),
         ["soak", "edge", parts @ ..] => soak::edge::run(parts),
         ["soak", "fuzz"] => soak::fuzz(),

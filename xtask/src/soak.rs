@@ -7,6 +7,7 @@ pub(crate) mod device;
 pub(crate) mod edge;
 pub(crate) mod installation;
 pub(crate) mod lifecycle;
+pub(crate) mod newest;
 pub(crate) mod node;
 pub(crate) mod originals;
 pub(crate) mod packages;

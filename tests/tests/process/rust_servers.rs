@@ -42,10 +42,14 @@ fn build(daemon: &Daemon, project: &Path) -> Result<Finished> {
 }
 
 /// The edited crates in their order, each with its oldest (0) or newest (1) version.
+/// `cargo xtask soak newest` replaces the newest ones with those of the registry.
 fn edited(end: usize) -> Result<Vec<(String, String)>> {
     let edits = fs::read_to_string(repository().join("builder/adapters/rust/edits.toml"))?;
     let quoted = |part: &str, at: usize| part.split('"').nth(2 * at + 1).unwrap_or("").to_owned();
-    Ok(edits.split("[[crates]]").skip(1).map(|it| (quoted(it, 0), quoted(it, 1 + end))).collect())
+    let released = std::env::var("SKEP_NEWEST_CRATES").unwrap_or_default();
+    let mut released = released.split_whitespace().filter(|_| end == 1).map(str::to_owned);
+    let entries = edits.split("[[crates]]").skip(1);
+    Ok(entries.map(|it| (quoted(it, 0), released.next().unwrap_or(quoted(it, 1 + end)))).collect())
 }
 
 /// Builds a copy of an app, whose manifest gets `features` and `more`. Returns what the build printed.
@@ -87,7 +91,8 @@ fn build_app(daemon: &Daemon, end: usize, features: &str) -> Result<()> {
     pins.iter().for_each(|(name, version)| more += &format!("{name} = '={version}'\n"));
     let printed = build_copy(daemon, "tokio", features, &more)?;
     for (name, version) in pins.iter().filter(|it| it.0 == "tokio" || features == ALL) {
-        ensure!(printed.contains(&format!("{name} {version} (")), "{printed}");
+        let is_adapted = printed.contains(&format!("{name} {version} ("));
+        ensure!(is_adapted, "tests/apps/tokio must allow and link {name} {version}: {printed}");
     }
     Ok(())
 }
