@@ -19,7 +19,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: cargo build --release -p skep-cli
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: binary
           path: target/release/skep
@@ -40,7 +40,7 @@ jobs:
       options: --init
     steps:
       - uses: actions/checkout@v5
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           name: binary
           path: target/binary
@@ -71,7 +71,7 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 24
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           name: binary
           path: target/binary
@@ -86,7 +86,7 @@ jobs:
           REGISTRY: ${{ matrix.registry }}
           SKEP_BIN: target/binary/skep
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: output-${{ matrix.registry }}
           path: target/packages-${{ matrix.registry }}
@@ -107,7 +107,7 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 24
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           name: binary
           path: target/binary
@@ -155,7 +155,7 @@ jobs:
           SOAK: ${{ matrix.soak }}
           SKEP_BIN: target/binary/skep
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: output-${{ matrix.soak }}
           path: target/${{ matrix.soak }}

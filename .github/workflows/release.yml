@@ -30,7 +30,7 @@ jobs:
       - uses: actions/checkout@v5
       - run: rustup default 1.95
       - run: cargo xtask dist ${{ matrix.edition }} ${{ matrix.arch }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: packages-${{ matrix.edition }}-${{ matrix.arch }}
           path: target/dist/skep*
@@ -50,7 +50,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: rustup default 1.95
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           pattern: packages-*
           merge-multiple: true
@@ -62,9 +62,10 @@ jobs:
           [[ -n $URL ]] || host=(--flat --url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$GITHUB_REF_NAME")
           cargo xtask release "${host[@]}" --packages target/dist --wheels "$WHEELS" all
         env:
-          WHEELS: ${{ needs.interpreters.result == 'success' && 'recent' || '' }}
+          # GitHub ends a job after six hours.
+          WHEELS: ${{ needs.interpreters.result == 'success' && 'recent,minutes=240' || '' }}
           URL: ${{ vars.RELEASE_URL }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: draft
           path: target/publish
@@ -79,7 +80,7 @@ jobs:
       contents: write
     steps:
       - uses: actions/checkout@v5
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           name: draft
           path: target/publish
@@ -94,7 +95,7 @@ jobs:
           SECRET_KEY: ${{ secrets.RELEASE_SECRET_KEY }}
           URL: ${{ vars.RELEASE_URL }}
           KEY: ${{ vars.RELEASE_KEY }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: release
           path: target/publish

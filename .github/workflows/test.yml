@@ -30,7 +30,7 @@ jobs:
           apt-get install -y --no-install-recommends python3-venv docker.io
           rustup component add clippy rustfmt
       # `.ci/cache` has its own keys, so each run starts from the latest archives.
-      - uses: actions/cache@v4
+      - uses: actions/cache@v5
         with:
           path: |
             ~/.cache/skep/ci

@@ -224,7 +224,7 @@ variables! {
     SKEP_RELEASE_WHEELS {
         set_by: "`cargo xtask release`",
         read_by: "The scripts of a Python build",
-        values: "`recent`, or a pin such as `psycopg2==2.9.9`; several are separated by commas",
+        values: "`recent`, its limit `minutes=N`, or a pin such as `psycopg2==2.9.9`; several are separated by commas",
         meaning: "The wheels to compile for a release.",
     }
     SKEP_RELEASE_WHEELS_DIRECTORY {

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import datetime
 import json
+import math
 import os
 import re
 import shutil
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -22,9 +24,10 @@ from recipes import CFFI, CRYPTOGRAPHY, PILLOW, PSYCOPG2, PYDANTIC_CORE, RECIPES
 from recipes.recipe import Recipe
 from tools import progress
 
-# Pins and the word `recent`, with commas between them.
+# Pins, the word `recent` and its limit `minutes=N`, with commas between them.
 SELECTION = "SKEP_RELEASE_WHEELS"
 DIRECTORY = "SKEP_RELEASE_WHEELS_DIRECTORY"
+LIMIT = "minutes="
 MOST_PINNED = [CFFI, CRYPTOGRAPHY, PILLOW, PSYCOPG2, PYDANTIC_CORE]
 RECENT = datetime.timedelta(days=2 * 365)
 
@@ -36,14 +39,16 @@ def ship() -> None:
             sys.exit(f"the packages that a release ships need {tool.name}; {tool.advice}")
     sys.path.insert(0, str(interpreter.TOOLS.get()))
     words = os.environ.get(SELECTION, "").replace(",", " ").split()
-    named = [pinned(word) for word in words if word != "recent"]
-    others = [(it, version) for it in MOST_PINNED if "recent" in words for version in recent(it)]
+    limits = {word: int(word[len(LIMIT) :]) for word in words if re.fullmatch(rf"{LIMIT}\d+", word)}
+    deadline = time.monotonic() + 60 * min(limits.values(), default=math.inf)
+    named = [pinned(word) for word in words if word != "recent" and word not in limits]
+    others = newest_first([(it, recent(it)) for it in MOST_PINNED if "recent" in words])
     # An earlier run may have had another selection.
     prebuilt.LIST.unlink(missing_ok=True)
     for entry in [*interpreter.PARTS, *(recipe.entry(recipe.shipped) for recipe in RECIPES)]:
         entry.ship()
     if words:
-        prebuilt.publish([*named, *compiled(others)], Path(os.environ[DIRECTORY]), os.environ[prebuilt.URL])
+        prebuilt.publish([*named, *compiled(others, deadline)], Path(os.environ[DIRECTORY]), os.environ[prebuilt.URL])
 
 
 def pinned(word: str) -> Entry:
@@ -51,7 +56,7 @@ def pinned(word: str) -> Entry:
     for recipe in RECIPES:
         if indexes.normalized(name) in (recipe.source, *recipe.aliases) and is_final(version) and recipe.builds(version):
             return recipe.entry(version)
-    sys.exit(f"`{word}` is not a version that a recipe builds; give `recent`, or a pin such as `psycopg2==2.9.9`")
+    sys.exit(f"`{word}` is not a version that a recipe builds; give `recent`, `minutes=N`, or a pin such as `psycopg2==2.9.9`")
 
 
 def is_final(version: str) -> bool:
@@ -74,13 +79,22 @@ def current_since(releases: dict[str, list[dict[str, Any]]], start: datetime.dat
     """The final releases since `start`, and the last one before it, which a project would have pinned on that day."""
     files = [(version, file) for version, listed in releases.items() if is_final(version) for file in listed]
     dated = sorted((file["upload_time"], it) for it, file in files if file["packagetype"] == "sdist" and not file["yanked"])
-    earlier = sum(time < start.isoformat() for time, _ in dated)
+    earlier = sum(uploaded < start.isoformat() for uploaded, _ in dated)
     return [version for _, version in dated[max(earlier - 1, 0) :]]
 
 
-def compiled(versions: list[tuple[Recipe, str]]) -> Iterator[Entry]:
+def newest_first(versions: list[tuple[Recipe, list[str]]]) -> list[tuple[Recipe, str]]:
+    """The packages take turns, so that a deadline leaves out only the oldest versions of each."""
+    aged = [(age, recipe, version) for recipe, own in versions for age, version in enumerate(reversed(own))]
+    return [(recipe, version) for _, recipe, version in sorted(aged, key=lambda it: it[0])]
+
+
+def compiled(versions: list[tuple[Recipe, str]], deadline: float) -> Iterator[Entry]:
     """Not every version in a range has been tried, and one that fails must not hold up the release."""
     for recipe, version in versions:
+        if time.monotonic() >= deadline:
+            progress(f"WARNING: the release has no wheel of {recipe.source} {version}: the time limit has passed")
+            continue
         try:
             recipe.entry(version).get()
         except SystemExit as failure:

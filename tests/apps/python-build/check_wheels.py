@@ -100,4 +100,8 @@ assert obtain(local) == "compiled"
 years = {"1": 2020, "2": 2021, "3rc1": 2023, "3": 2023, "4": 2024}
 releases = {it: [{"upload_time": f"{year}-01-01", "packagetype": "sdist", "yanked": it == "3"}] for it, year in years.items()}
 assert release.current_since(releases, datetime.date(2022, 1, 1)) == ["2", "4"]
+assert [it for _, it in release.newest_first([(local, ["1", "2", "3"]), (BCRYPT, ["8", "9"])])] == ["3", "9", "2", "8", "1"]
+with contextlib.redirect_stderr(io.StringIO()) as warnings:
+    assert list(release.compiled([(local, VERSION)], float("-inf"))) == []
+assert f"no wheel of bcrypt {VERSION}: the time limit" in warnings.getvalue()
 print("ok")

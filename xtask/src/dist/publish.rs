@@ -34,7 +34,7 @@ pub(crate) struct Release<'a> {
     pub(crate) keyring: Option<&'a Path>,
     /// A directory with the results of `dist`, which otherwise runs first.
     pub(crate) packages: Option<&'a Path>,
-    /// The further versions of native Python packages: pins and `recent`, with commas between them.
+    /// The further versions of native Python packages: pins, `recent` and `minutes=N`, with commas between them.
     pub(crate) wheels: &'a str,
     /// The arguments of `dist`.
     pub(crate) selection: Vec<&'a str>,
