@@ -170,6 +170,12 @@ variables! {
         meaning: "Serves static files before the app. Each pair is one of uWSGI's settings \
                   `static-map`, `check-static`, and `route` with `addheader`.",
     }
+    SKEP_COMPANION {
+        set_by: "The build, for a program that a start command runs beside its server",
+        read_by: "The JavaScript interpreter",
+        values: "`1`",
+        meaning: "Lets a command do nothing but serve HTTP on its own socket.",
+    }
     SKEP_CREATE_DIRECTORIES {
         set_by: "The build, from an entry script's `mkdir`",
         read_by: "The Python interpreter",

@@ -12,6 +12,7 @@ mod revisions;
 mod rollback;
 mod running;
 pub(crate) mod starter;
+mod unapplied;
 #[cfg(feature = "node")]
 pub(crate) mod up;
 
@@ -88,7 +89,15 @@ pub(crate) fn name_from_files() -> CliResult<Option<String>> {
 
 /// `stack config` prints Docker's shorter text about forbidden keys.
 fn config(files: &ComposeFiles, interpolation: Interpolation) -> CliResult<()> {
-    let loaded = files::load(files, interpolation)?.loaded;
+    let mut found = files::load(files, interpolation)?;
+    if found.is_generated && interpolation == Interpolation::On {
+        builds::adapt(&mut found, "");
+        for service in found.loaded.project.services.values_mut() {
+            // Each build derives it again.
+            service.environment.remove(skep_api::variables::SKEP_ENTRY_SCRIPT);
+        }
+    }
+    let loaded = found.loaded;
     for warning in &loaded.warnings {
         if matches!(warning, Warning::Notice(_)) {
             out::note(&warning.to_string());

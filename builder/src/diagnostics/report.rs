@@ -52,6 +52,8 @@ pub struct Guesses {
     pub alternatives: Vec<String>,
     /// The project's steps that do not run.
     pub skipped: Vec<String>,
+    /// It is a Django app, and no service of its stack migrates its database.
+    pub needs_migrations: bool,
 }
 
 /// What `skep build --plan` prints. A build prints only the notes and the unknown items.

@@ -23,6 +23,8 @@ pub(crate) struct Effect {
     consequence: &'static str,
     fix: Cow<'static, str>,
     is_risky: bool,
+    /// It stops the build for the lack of a step, and not for data.
+    is_step: bool,
 }
 
 impl Effect {
@@ -36,12 +38,17 @@ impl Effect {
     pub(super) const STATED: Self = Self::new("", "");
 
     pub(crate) const fn new(consequence: &'static str, fix: &'static str) -> Self {
-        Self { consequence, fix: Cow::Borrowed(fix), is_risky: false }
+        Self { consequence, fix: Cow::Borrowed(fix), is_risky: false, is_step: false }
     }
 
     /// For an item that could lose or expose data.
     pub(crate) const fn risky(consequence: &'static str, fix: &'static str) -> Self {
-        Self { consequence, fix: Cow::Borrowed(fix), is_risky: true }
+        Self { consequence, fix: Cow::Borrowed(fix), is_risky: true, is_step: false }
+    }
+
+    /// For a step that the app was written with.
+    pub(crate) fn required(self) -> Self {
+        Self { is_risky: true, is_step: true, ..self }
     }
 
     pub(crate) fn with_fix(self, fix: String) -> Self {
@@ -104,9 +111,11 @@ impl Unknowns {
         keys.extend(items.iter().map(Item::key));
         keys.dedup();
         let (keys, list) = (keys.join(","), entries(&items, usize::MAX));
-        let error = Error::new(format!("building {name} could lose or expose data:{list}")).hint(
-            format!("to go on anyway, set the build argument or variable {ACCEPT_ARGUMENT}={keys}"),
-        );
+        let are_steps = items.iter().all(|it| it.effect.is_step);
+        let harm = if are_steps { "would leave out a step" } else { "could lose or expose data" };
+        let error = Error::new(format!("building {name} {harm}:{list}")).hint(format!(
+            "to go on anyway, set the build argument or variable {ACCEPT_ARGUMENT}={keys}"
+        ));
         Err(Error { acceptance: Some(keys.into()), ..error })
     }
 

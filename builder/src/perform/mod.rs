@@ -210,15 +210,20 @@ impl Job<'_> {
                 Ok(interpreted::with_skipped(Box::pin(prepared.run(self)).await?, skipped))
             }
             None => {
-                // These would count as changed inputs.
-                let mut variables = self.variables.clone();
-                variables.retain(|name, _| name != DOCKERFILE_ARGUMENT && name != ACCEPT_ARGUMENT);
+                let variables = self.own_variables();
                 Box::pin(
                     Job { variables: &variables, ..self.with_rules(rules.as_ref()) }.run_project(),
                 )
                 .await
             }
         }
+    }
+
+    /// Its variables without those that choose how it is built, which would count as changed inputs.
+    fn own_variables(&self) -> BTreeMap<String, Option<String>> {
+        let mut variables = self.variables.clone();
+        variables.retain(|name, _| name != DOCKERFILE_ARGUMENT && name != ACCEPT_ARGUMENT);
+        variables
     }
 
     async fn run_project(&self) -> Result<Artifact> {

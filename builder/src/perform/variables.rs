@@ -8,13 +8,13 @@ use crate::facts::{Disk, Facts, LocalDisk, Purpose};
 use crate::plan::stack::withheld::{self, Inherited};
 use crate::plan::{rust, scope};
 
-/// The variables that `cargo run` or `go run` would give the server in `directory`, if its code or its own
+/// The variables that the server in `directory` would get on this machine, if its code or its own
 /// `[env]` names them. `exported` has the shell's, without a value if that is not UTF-8.
 pub fn inherited_variables(
     directory: &Path,
     exported: &BTreeMap<String, Option<String>>,
 ) -> Result<Vec<Inherited>> {
-    let top = Facts::read(directory, Purpose::Build, &scope::top_level)?;
+    let top = Facts::read(directory, Purpose::Build, &scope::of_project(""))?;
     let Some(language) = withheld::language(&top) else { return Ok(Vec::new()) };
     let facts = Facts::read(directory, Purpose::Build, &scope::of_server(false))?;
     let path = |name: &str| exported.get(name)?.as_ref().map(PathBuf::from);

@@ -1,9 +1,6 @@
 //! Files such as `.env.example` that a JavaScript app reads. No image has their values, since people
 //! fill them with real keys.
 
-use serde_json::{Map, Value, json};
-
-use super::dockerfile::HOME;
 use crate::diagnostics::{Origin, Report};
 use crate::facts::Facts;
 
@@ -22,17 +19,6 @@ fn loaded(facts: &Facts, entry: &str) -> Vec<&'static str> {
         is_own && text.lines().filter(loads).any(|line| line.contains(*name))
     };
     NAMES.into_iter().filter(is_loaded).collect()
-}
-
-/// Gives them to the services of a generated compose file.
-pub(super) fn add_secrets(facts: &Facts, entry: &str, compose: &mut Value) {
-    let mut mounts = Vec::new();
-    for name in loaded(facts, entry) {
-        compose["secrets"][&name[1..]] = json!({ "file": name });
-        mounts.push(json!({ "source": &name[1..], "target": format!("{HOME}/{name}") }));
-    }
-    let services = compose["services"].as_object_mut().into_iter().flat_map(Map::values_mut);
-    services.filter(|_| !mounts.is_empty()).for_each(|service| service["secrets"] = json!(mounts));
 }
 
 /// Names those that are not among the stack's `private` files.

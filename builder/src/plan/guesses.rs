@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::kind::{App, Kind};
 use super::project::{Project, Web};
-use super::{javascript, python};
+use super::{Service, javascript, python};
 use crate::diagnostics::{Origin, Report};
 use crate::facts::Facts;
 use crate::formats::dockerfile::default_name;
@@ -21,15 +21,19 @@ pub(super) fn record(project: &Project<'_>, (kind, origin): (&Kind, &Origin), re
         report.guesses.entry = Some(format!("{kind} ({origin})"));
         report.guesses.alternatives = alternatives(facts, app);
     }
+    let migrates = |it: &Service| it.command.iter().any(|word| word.contains("migrate"));
+    report.guesses.needs_migrations = !project.request.services.iter().any(migrates)
+        && matches!(app, App::Python(entry) if python::has_django(facts, &entry.root));
     let name = default_name(|name| facts.has_file(name));
-    let Some(name) = name.filter(|_| project.request.start.is_none()) else { return };
+    let Some(name) = name.filter(|_| project.request.start.is_none_or(|it| it.is_in_place)) else {
+        return;
+    };
     report.guesses.skipped.push(format!("{name}: Skep does not run its commands"));
 }
 
 pub(super) fn is_declared(project: &Project<'_>, app: &App) -> bool {
     let facts = project.facts;
-    let names =
-        |line: &Web| matches!(line, Some((Ok(it), _)) if it.app == *app && it.doubt.is_none());
+    let names = |line: &Web| matches!(line, Some((Ok(it), _)) if it.app == *app);
     names(&project.web)
         || project.request.start.is_some_and(|start| !start.launch.command.is_empty())
         || names(&javascript::script_server(facts, javascript::start_script(facts)))

@@ -23,7 +23,7 @@ use skep_api::CollectMap;
 use super::kind::App;
 use super::launch::{self, Server, Step};
 use super::project::Project;
-use super::{framework, processes, tools};
+use super::{framework, tools};
 use crate::diagnostics::{Error, Origin, Result};
 use crate::facts::Facts;
 use crate::formats::names::INDEX;
@@ -31,7 +31,7 @@ use crate::formats::package::PACKAGE;
 
 pub(super) const USUAL_NAMES: [&str; 5] = ["server", "index", "main", "app", "worker"];
 const EXTENSIONS: [&str; 8] = ["ts", "tsx", "mts", "cts", "js", "mjs", "cjs", "jsx"];
-const RUNNERS: [&str; 6] = ["node", "nodemon", "tsx", "ts-node", "ts-node-dev", "bun"];
+pub(super) const RUNNERS: [&str; 6] = ["node", "nodemon", "tsx", "ts-node", "ts-node-dev", "bun"];
 /// Their next word is a file, but not the program.
 const FLAGS_WITH_FILE: [&str; 6] =
     ["-r", "--require", "--import", "--loader", "--env-file", "--config"];
@@ -56,6 +56,8 @@ const HARMLESS_OPTIONS: [&str; 7] = [
     "--experimental-strip-types",
     "--transpile-only",
 ];
+/// A program that has a package start its server has one of these, and so does a handler.
+const SERVER_WORDS: &str = "fetch: fetch(req default listen serve( Server PORT port: .start( .lift( bootstrap addEventListener";
 /// Scripts for the developer's machine, also with a suffix such as `:watch`.
 const TOOL_SCRIPTS: [&str; 6] = ["build", "dev", "lint", "postinstall", "prepare", "test"];
 
@@ -134,12 +136,7 @@ fn program_of(facts: &Facts, name: &str) -> Option<String> {
 
 /// What a script of package.json serves.
 pub(super) fn script_server(facts: &Facts, name: &str) -> Option<(Result<Server, String>, Origin)> {
-    let script = facts.package.script(name)?;
-    let before = facts.package.script(&format!("pre{name}"));
-    let mut server = launch::server(facts, "", script);
-    if let (Ok(server), Some(_)) = (&mut server, before) {
-        server.skipped.insert(0, format!("the script `pre{name}`"));
-    }
+    let server = launch::server(facts, "", facts.package.script(name)?);
     Some((server, facts.package.origin(&["scripts", name])))
 }
 
@@ -151,10 +148,32 @@ pub(super) fn scripts(facts: &Facts) -> BTreeMap<String, Vec<String>> {
     let runnable = scripts.filter_map(|(name, script)| {
         let [step] = <[Step; 1]>::try_from(launch::steps(facts, "", script).ok()?).ok()?;
         let is_plain = step.variables.is_empty() && !step.words.iter().any(|it| it.is_expanded);
-        let (words, _) = processes::javascript_command(facts, &step).ok().filter(|_| is_plain)?;
+        let (words, _) = command(facts, &step).ok().filter(|_| is_plain)?;
         Some((name.to_owned(), words[1..].to_vec()))
     });
     runnable.collect_map()
+}
+
+/// A task's command for a step, and the options that have no effect.
+pub(super) fn command(facts: &Facts, step: &Step) -> Result<(Vec<String>, Vec<String>), String> {
+    let cannot = || Err(format!("Skep cannot run `{}` in a JavaScript image", step.shown()));
+    let program = program(facts, step).unwrap_or_else(cannot)?;
+    let Options { arguments, preloads, .. } = program.options;
+    let preloads = preloads.into_iter().flat_map(|name| ["--import".to_owned(), name]);
+    let words = ["node".to_owned()].into_iter().chain(preloads).chain([program.file]);
+    Ok((words.chain(arguments).collect(), program.unused))
+}
+
+/// Whether nothing in the project could lead to a server, as in a bot. Either mistake fails the task.
+pub(super) fn serves_nothing(facts: &Facts, entry: &str) -> bool {
+    let is_script = |it: &&Path| EXTENSIONS.iter().any(|end| it.extension() == Some(end.as_ref()));
+    let serves = |path: &Path| {
+        let text = facts.text(path).unwrap_or_default();
+        facts.is_server_source(path) || SERVER_WORDS.split(' ').any(|it| text.contains(it))
+    };
+    facts.text(entry).is_some_and(|it| !it.trim().is_empty())
+        && !facts.package.has_server()
+        && !facts.paths().filter(is_script).any(serves)
 }
 
 /// `None` if the step is not JavaScript.
@@ -188,6 +207,9 @@ pub(super) fn served(facts: &Facts, step: &Step) -> Option<Result<Server, String
 pub(super) fn program(facts: &Facts, step: &Step) -> Option<Result<Program, String>> {
     let after = |length: usize| Step { words: step.words[length..].to_vec(), ..step.clone() };
     let (file, length) = match (step.program(), &step.texts()[1..]) {
+        ("dotenv", ["-e", file, "--", _, ..]) => (*file, 4),
+        ("dotenv", ["--", _, ..]) => (".env", 2),
+        ("dotenvx", ["run", "--", _, ..]) => (".env", 3),
         ("env-cmd", ["-f" | "--file", file, _, ..]) => (*file, 3),
         ("env-cmd", [_, ..]) => (".env", 1),
         // Without a script of that name, they run a package's command.
@@ -201,7 +223,8 @@ pub(super) fn program(facts: &Facts, step: &Step) -> Option<Result<Program, Stri
         return None;
     }
     Some(direct_program(facts, &inner)?.map(|mut found| {
-        found.options.preloads.insert(0, format!("{ENV_OVERRIDE}{}{file}", step.directory));
+        let start = if step.program() == "env-cmd" { ENV_OVERRIDE } else { ENV_FILE };
+        found.options.preloads.insert(0, format!("{start}{}{file}", step.directory));
         found
     }))
 }
@@ -286,13 +309,6 @@ fn are_options(words: &[&str]) -> bool {
 
 fn is_node(first_line: &str) -> bool {
     first_line.starts_with("#!") && first_line.contains("node")
-}
-
-/// A file that a runner starts somewhere in a line that is not understood.
-pub(super) fn mentioned_file(facts: &Facts, line: &str) -> Option<String> {
-    let words = line.rsplit("&&").next()?.split_whitespace().map(|it| it.trim_matches(['"', '\'']));
-    let words = Vec::from_iter(words.skip_while(|word| !RUNNERS.contains(word)));
-    Some(find_file(facts, "", &words)?.1)
 }
 
 /// The position and path of the file that the runner in `words[0]` starts.

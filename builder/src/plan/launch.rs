@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::follow::{self, Command, World, is_among, is_routine};
+use super::follow::{self, Command, Reading, Usage, World, is_among};
 use super::javascript::Options;
 use super::kind::App;
 use super::{javascript, python_command};
@@ -10,10 +10,6 @@ use crate::diagnostics::Origin;
 use crate::facts::Facts;
 use crate::formats::normalized;
 use crate::formats::script::Word;
-
-/// Django's commands that usually precede a migration.
-const PREPARATIONS: [&str; 4] =
-    ["collectstatic", "compilemessages", "makemigrations", "wait_for_db"];
 
 /// One program with its arguments, without the commands that only lead to it.
 #[derive(Clone, Default)]
@@ -30,24 +26,20 @@ pub(super) struct Step {
 }
 
 /// The app that a command line serves.
+#[derive(Clone)]
 pub(super) struct Server {
     pub(super) app: App,
     pub(super) options: Options,
     pub(super) variables: Vec<(String, String)>,
     /// The options and variables that have no effect.
     pub(super) unused: Vec<String>,
-    /// The commands before the server's own.
-    pub(super) earlier: Vec<Step>,
-    /// What else the line would run.
-    pub(super) skipped: Vec<String>,
-    /// Why the line is not understood, if the app is only one that it mentions.
-    pub(super) doubt: Option<String>,
+    /// The part of its program that does not run.
+    pub(super) skipped: Option<String>,
 }
 
 impl Server {
     pub(super) fn new(app: App, unused: Vec<String>) -> Self {
-        let (options, variables, earlier, skipped) = Default::default();
-        Self { app, options, variables, unused, earlier, skipped, doubt: None }
+        Self { app, options: Options::default(), variables: Vec::new(), unused, skipped: None }
     }
 }
 
@@ -85,62 +77,36 @@ impl Step {
 
 /// The server that `line` starts in `directory`, or why it is not understood.
 pub(super) fn server(facts: &Facts, directory: &str, line: &str) -> Result<Server, String> {
-    let followed = commands(facts, directory, line).and_then(|all| last_server(facts, &all));
-    followed.or_else(|reason| {
-        let python = || python_command::mentioned_app(facts, directory, line).map(App::Python);
-        let script = || javascript::mentioned_file(facts, line).map(App::JavaScript);
-        let Some(app) = python().or_else(script) else { return Err(reason) };
-        Ok(Server { doubt: Some(reason), ..Server::new(app, Vec::new()) })
+    let Reading { commands: mut all, obstacle, .. } = read(facts, directory, line)?;
+    all.retain(|it| !has_no_effect(&it.step) && !it.step.is_afterwards);
+    // An earlier step that looks like a server is a migration or a build, unless it runs meanwhile.
+    let last = all.last().ok_or_else(|| obstacle.unwrap_or("it starts no program".to_owned()))?;
+    let beside = all.iter().filter(|it| it.is_background || it.usage == Usage::Examined);
+    served(facts, &last.step).or_else(|reason| {
+        beside.map(|it| served(facts, &it.step)).find(Result::is_ok).ok_or(reason)?
     })
 }
 
-fn last_server(facts: &Facts, all: &[Command]) -> Result<Server, String> {
-    // An earlier step that looks like a server is a migration or a build.
-    let Some(at) = all.iter().rposition(|it| !has_no_effect(&it.step) && !it.step.is_afterwards)
-    else {
-        return Err("it starts no program".to_owned());
-    };
-    let step = &all[at].step;
-    let served = |step: &Step| {
+fn served(facts: &Facts, step: &Step) -> Result<Server, String> {
+    let direct = |step: &Step| {
         javascript::served(facts, step).or_else(|| python_command::served(facts, step))
     };
     // A wrapper, such as a monitoring agent, is followed by the server's own command.
     let wrapped = || {
-        let start = step.words.iter().position(|word| python_command::is_server(&word.text))?;
+        let starts = |it: &str| python_command::is_server(it) || javascript::RUNNERS.contains(&it);
+        let start = step.words.iter().position(|word| starts(&word.text))?;
         let inner = Step { words: step.words[start..].to_vec(), ..step.clone() };
-        Some(served(&inner)?.map(|mut server| {
+        Some(direct(&inner)?.map(|mut server| {
             server.unused.insert(0, step.program().to_owned());
             server
         }))
     };
     let cannot = || Err(format!("Skep cannot run `{}`", step.shown()));
-    let mut server = served(step).or_else(wrapped).unwrap_or_else(cannot)?;
+    let mut server = direct(step).or_else(wrapped).unwrap_or_else(cannot)?;
     let (variables, unused) = step.split_variables();
     server.variables.splice(..0, variables);
     server.unused.extend(unused);
-    let mut follows_unknown = false;
-    for Command { step, is_certain, .. } in &all[..at] {
-        follows_unknown &= step.is_chained;
-        if is_built(facts, step) {
-            continue;
-        }
-        if !is_certain || (follows_unknown && python_command::is_migration(step)) {
-            server.skipped.push(format!("`{}`", step.shown()));
-        } else {
-            server.earlier.push(step.clone());
-        }
-        follows_unknown |= !is_preparation(step);
-    }
     Ok(server)
-}
-
-/// Whether a line runs the step for its effect, so that it is no condition of the steps after it.
-fn is_preparation(step: &Step) -> bool {
-    let words = step.texts();
-    python_command::is_migration(step)
-        || is_routine(step)
-        || words.iter().any(|word| PREPARATIONS.contains(word))
-        || words.windows(2).any(|pair| matches!(pair, ["db", "init" | "migrate"]))
 }
 
 /// Skep compiles TypeScript itself.
@@ -148,10 +114,10 @@ pub(super) fn has_no_effect(step: &Step) -> bool {
     step.program() == "tsc"
 }
 
-/// Whether it has no effect, or is a step of the script `build`.
+/// Whether it is a step of the script `build`.
 pub(super) fn is_built(facts: &Facts, step: &Step) -> bool {
     let build = facts.package.script("build").and_then(|it| steps(facts, "", it).ok());
-    has_no_effect(step) || build.iter().flatten().any(|it| it.texts() == step.texts())
+    build.iter().flatten().any(|it| it.texts() == step.texts())
 }
 
 /// The programs that `line` runs one after another, or why it needs a shell.
@@ -160,10 +126,11 @@ pub(super) fn steps(facts: &Facts, directory: &str, line: &str) -> Result<Vec<St
         true => Ok(it.step),
         false => Err(format!("the condition of `{}` needs a shell", it.step.shown())),
     };
-    commands(facts, directory, line)?.into_iter().map(step).collect()
+    let reading = read(facts, directory, line)?;
+    reading.obstacle.map_or_else(|| reading.commands.into_iter().map(step).collect(), Err)
 }
 
-fn commands(facts: &Facts, directory: &str, line: &str) -> Result<Vec<Command>, String> {
+fn read(facts: &Facts, directory: &str, line: &str) -> Result<Reading, String> {
     let root = Path::new(super::dockerfile::HOME);
     let world = World {
         directory: &normalized(&root.join(directory)),
@@ -176,11 +143,10 @@ fn commands(facts: &Facts, directory: &str, line: &str) -> Result<Vec<Command>, 
     };
     let words = ["sh", "-c", line].map(str::to_owned);
     let mut reading = follow::read(&words, &Origin::Default, world).map_err(|it| it.message)?;
-    reading.obstacle.map_or(Ok(()), Err)?;
     for Command { step, directory, .. } in &mut reading.commands {
         step.directory = subdirectory(facts, "", &directory.to_string_lossy())?;
     }
-    Ok(reading.commands)
+    Ok(reading)
 }
 
 /// `path` below `directory`, in the form of [`Step::directory`].

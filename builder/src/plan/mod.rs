@@ -32,7 +32,7 @@ pub(crate) mod rust;
 pub(crate) mod scope;
 mod settings;
 pub(crate) mod site;
-mod sqlite;
+pub(crate) mod sqlite;
 pub mod stack;
 #[cfg(test)]
 mod tests;
@@ -58,6 +58,7 @@ use self::requirements::Requirements;
 use self::site::Site;
 use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::facts::Facts;
+use crate::formats::script::Variables;
 use crate::formats::spin;
 
 /// What is asked of a build, besides the project's files.
@@ -121,8 +122,8 @@ pub(crate) struct PythonApp {
     pub(crate) older_python: Option<u8>,
     /// The `.po` files to compile, by their names in the image.
     pub(crate) translations: Vec<PathBuf>,
-    /// Those that the Procfile sets for the server.
-    pub(crate) variables: Vec<(String, String)>,
+    /// Those of the steps that the build takes over.
+    pub(crate) variables: Variables,
 }
 
 pub(crate) struct JavaScriptApp {
@@ -132,8 +133,10 @@ pub(crate) struct JavaScriptApp {
     /// The file and arguments of each script or process that a task can run.
     pub(crate) scripts: BTreeMap<String, Vec<String>>,
     pub(crate) dependencies: Vec<String>,
-    /// It is written for a container that has its `devDependencies`, and may load any of them.
+    /// It is written for a machine that has its `devDependencies`, and may load any of them.
     pub(crate) is_development: bool,
+    /// Those of the steps that the build takes over.
+    pub(crate) variables: Variables,
     /// The bindings and assets in Wrangler's settings, for the interpreter.
     pub(crate) worker: Option<serde_json::Value>,
     pub(crate) packages: Packages,
@@ -158,6 +161,7 @@ pub(crate) fn decide(
     let description = kind.to_string();
     report.choose("project", &description, &origin);
     let processes = Processes::of(&project, &kind, report);
+    let options = processes::options(&project, &kind, report);
     processes.compare(request.services, report);
     settings::check(&project, &kind, processes.worker.as_ref(), report);
     guesses::record(&project, (&kind, &origin), report);
@@ -177,11 +181,18 @@ pub(crate) fn decide(
             Plan::Site(site, packages.transpose()?)
         }
         Kind::App(App::Python(entry)) => {
+            let must_serve = request.start.is_some_and(|it| it.must_serve);
+            if must_serve && entry.app.is_none() && entry.launcher.is_empty() {
+                return Err(Error::new(format!("cannot build {}: {description}", request.name))
+                    .hint(
+                        "name the app with `--target MODULE:NAME`, or write a Procfile with \
+                     `web: COMMAND` for a server or `worker: python FILE` for any other program",
+                    ));
+            }
             python_program::warn(facts, (&entry, &origin), request.target, report);
             let requirements = Requirements::of(facts, &entry.root, report)?;
             let mut files = sources(facts, request, &[], report)?;
             sqlite::omit_local(facts, &entry, request, &mut files, report);
-            let variables = processes.web.into_iter().flatten().map(|it| (it.name, it.value));
             let app = PythonApp {
                 home: None,
                 has_static_root: python::has_static_root(facts, &entry.root),
@@ -189,14 +200,14 @@ pub(crate) fn decide(
                 removed_imports: python::removed_imports(facts, &entry.root),
                 older_python: settings::declared_python(facts, &entry.root),
                 translations: translations::find(facts, &files, report),
-                variables: variables.collect(),
+                variables: request.start.map(|it| it.moved.clone()).unwrap_or_default(),
                 entry,
                 requirements,
             };
             Plan::Python(app, files)
         }
         Kind::App(App::JavaScript(entry)) => {
-            let app = javascript_app(&project, entry, processes, report)?;
+            let app = javascript_app(&project, entry, processes, options, report)?;
             let files =
                 app.build.is_none().then(|| sources(facts, request, &[], report)).transpose()?;
             Plan::JavaScript(Box::new(app), files)
@@ -209,6 +220,7 @@ fn javascript_app(
     project: &Project<'_>,
     entry: String,
     processes: Processes,
+    mut options: Options,
     report: &mut Report,
 ) -> Result<JavaScriptApp> {
     let (facts, start) = (project.facts, project.request.start);
@@ -216,7 +228,8 @@ fn javascript_app(
     scripts.extend(processes.scripts());
     scripts.extend(start.into_iter().flat_map(|start| start.scripts()));
     let is_development = start.is_some_and(|it| {
-        it.launch.variables.get("NODE_ENV").is_none_or(|mode| !mode.starts_with("prod"))
+        it.is_in_place
+            || it.launch.variables.get("NODE_ENV").is_none_or(|it| !it.starts_with("prod"))
     });
     let words = scripts.values().flatten().chain([&entry]);
     let dependencies = tools::dependencies(
@@ -225,8 +238,9 @@ fn javascript_app(
         is_development,
         start.is_some_and(|it| it.has_development),
     );
-    env_templates::warn(facts, &entry, project.request.private, report);
-    let mut options = processes.options;
+    if start.is_none_or(|it| it.launch.secrets.is_empty()) {
+        env_templates::warn(facts, &entry, project.request.private, report);
+    }
     options.generators.extend(start.into_iter().flat_map(|start| start.generators.clone()));
     Ok(JavaScriptApp {
         packages: Packages::checked(facts, Needs::App, report)?,
@@ -237,6 +251,7 @@ fn javascript_app(
         scripts,
         dependencies,
         is_development,
+        variables: start.map(|it| it.moved.clone()).unwrap_or_default(),
     })
 }
 

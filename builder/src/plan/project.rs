@@ -7,15 +7,17 @@ use super::{Request, python};
 use crate::diagnostics::{Error, Origin, Report};
 use crate::facts::Facts;
 use crate::formats::procfile::{self, Line, PROCFILE, Process};
+use crate::formats::script::Word;
 
 pub(super) const WEB: &str = "web";
-pub(super) const COMMAND: &str = "command";
+pub(super) const RELEASE: &str = "release";
+const COMMAND: &str = "command";
 
 pub(super) struct Project<'a> {
     pub(super) facts: &'a Facts,
     pub(super) request: Request<'a>,
     pub(super) procfile: Procfile,
-    /// What the Procfile's `web` line serves, or why it is not understood.
+    /// What the command or else the Procfile's `web` line serves, or why it is not understood.
     pub(super) web: Web,
     pub(super) wrangler: Option<Wrangler>,
 }
@@ -38,6 +40,7 @@ impl<'a> Project<'a> {
         let serve = |command| launch::server(facts, &procfile.directory, command);
         let web = web.map(|(process, origin)| (serve(&process.command), origin));
         let line = request.start.and_then(|start| start.line.as_ref());
+        let web = web.filter(|_| request.start.is_none_or(|start| !start.has_command));
         let web = line.map(|(line, origin)| (of_command(facts, line), origin.clone())).or(web);
         Self { facts, request, procfile, web, wrangler: Wrangler::find(facts) }
     }
@@ -63,7 +66,7 @@ impl<'a> Project<'a> {
 }
 
 /// No app stands in for a console script that fails: it would lack the script's settings, such as
-/// its passwords. Only a Procfile keeps that fallback, because released projects may rely on it.
+/// its passwords.
 pub(super) fn of_command(facts: &Facts, line: &str) -> Result<Server, String> {
     let mut server = launch::server(facts, "", line)?;
     if let App::Python(entry) = &mut server.app {
@@ -87,6 +90,17 @@ impl Procfile {
 
     pub(super) fn processes(&self) -> impl Iterator<Item = (&Process, Origin)> {
         self.lines.iter().filter_map(|line| Some((line.process.as_ref().ok()?, self.origin(line))))
+    }
+
+    /// The command of a line's service. In `release`, any failure ends the line.
+    pub(super) fn words(&self, Process { name, command, .. }: &Process) -> Vec<String> {
+        let line = match self.directory.as_str() {
+            "" => command.clone(),
+            directory => {
+                format!("cd {}; {command}", Word::fixed(format!("./{directory}")).quoted())
+            }
+        };
+        vec!["sh".to_owned(), if name == RELEASE { "-ec" } else { "-c" }.to_owned(), line]
     }
 
     /// Names the lines that define no process, or that have an unusual space.

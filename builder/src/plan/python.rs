@@ -124,7 +124,7 @@ fn command_line(facts: &Facts, line: &str) -> Option<Entry> {
         && module_file(facts, "", line).is_none_or(|_| find_app(facts, "", line).is_none());
     let is_line = line.split([':', '(']).next()?.contains(' ') && !facts.has_file(line);
     let server = (is_script || is_line).then(|| launch::server(facts, "", line))?.ok()?;
-    let is_plain = server.doubt.is_none() && server.earlier.is_empty();
+    let is_plain = launch::steps(facts, "", line).is_ok_and(|steps| steps.len() == 1);
     match server.app {
         App::Python(entry) if is_plain && server.variables.is_empty() => Some(entry),
         _ => None,

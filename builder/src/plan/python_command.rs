@@ -133,7 +133,7 @@ pub(super) fn served(facts: &Facts, step: &Step) -> Option<Result<Server, String
                 return Some(launched(facts, step, found.ok().flatten().and_then(|it| it.0.app)));
             }
             from_target(facts, &step.directory, Some(target), rest, &[]).map(|mut server| {
-                server.skipped.push(format!("the `__main__` block of {name}"));
+                server.skipped = Some(format!("the `__main__` block of {name}"));
                 server
             })
         }
@@ -353,13 +353,6 @@ fn reference(facts: &Facts, root: &str, word: &str, is_factory: bool) -> Option<
         _ => format!("{module}:{name}"),
     };
     Some(Entry::new(Some(app), root))
-}
-
-/// A `MODULE:NAME` somewhere in a line that is not understood.
-pub(super) fn mentioned_app(facts: &Facts, directory: &str, line: &str) -> Option<Entry> {
-    let is_factory = FACTORY_OPTIONS.iter().any(|option| line.contains(option));
-    let mut words = line.split([' ', '\t', '"', '\'', '=', ';']).filter(|word| word.contains(':'));
-    words.find_map(|word| reference(facts, directory, word, is_factory))
 }
 
 /// A task's command for a step, and the options that have no effect. `root` is the task's working

@@ -13,6 +13,7 @@ use super::python::{self, Entry};
 use crate::diagnostics::{Origin, Report};
 use crate::facts::Facts;
 use crate::formats::names::{self, DOCKERIGNORE};
+use crate::formats::package::PACKAGE;
 
 const NAME: &str = "sqlite";
 const DIRECTORY: &str = "/var/lib/sqlite";
@@ -65,7 +66,20 @@ pub(super) fn add_volume_for_rust(facts: &Facts, compose: &mut Value) {
     }
 }
 
-fn mount_volume(compose: &mut Value) {
+/// Whether it is a JavaScript project with a driver for SQLite. A workspace's members count too.
+pub(crate) fn is_of_javascript(facts: &Facts) -> bool {
+    let names_driver = |path: &Path| {
+        let text = facts.text(path).unwrap_or_default();
+        match path.extension().and_then(|it| it.to_str()) {
+            _ if path.ends_with(PACKAGE) => text.contains("sqlite3\":"),
+            Some("cjs" | "js" | "mjs" | "mts" | "ts") => text.contains("node:sqlite"),
+            _ => false,
+        }
+    };
+    facts.paths().any(names_driver)
+}
+
+pub(super) fn mount_volume(compose: &mut Value) {
     compose["volumes"][NAME] = json!({});
     for service in compose["services"].as_object_mut().into_iter().flat_map(|all| all.values_mut())
     {

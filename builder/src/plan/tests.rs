@@ -1,5 +1,6 @@
 //! Plans for small projects, which are written to a directory and read as a build reads them.
 
+mod assumed;
 mod build_scripts;
 mod choices;
 mod components;
@@ -22,8 +23,12 @@ use std::fs;
 
 use tempfile::TempDir;
 
+use super::dockerfile::assumed::{self as assumption, Assumed};
+use super::dockerfile::files::{Context, of_context};
+use super::dockerfile::start::{self, Invocation};
+use super::stack::commands::{apply, invocation};
 use super::*;
-use crate::facts::Purpose;
+use crate::facts::{LocalDisk, Purpose};
 
 /// `files` has the form `NAME>TEXT|NAME>TEXT`. `¦` in a text stands for `|`.
 fn project(files: &str) -> TempDir {
@@ -48,39 +53,92 @@ fn compose(directory: &Path) -> serde_json::Value {
     serde_json::from_str(&crate::compose_file(&directory.join("marker"), None).unwrap()).unwrap()
 }
 
+struct NoFiles;
+
+impl skep_compose::ReadFile for NoFiles {
+    fn read(&self, _: &str) -> std::io::Result<Vec<u8>> {
+        Err(std::io::ErrorKind::NotFound.into())
+    }
+}
+
+/// What a service starts if the project has no Dockerfile, and is built in place.
+fn start_of(
+    directory: &Path,
+    target: &str,
+    service: &Invocation,
+    report: &mut Report,
+) -> Result<Option<Start>> {
+    let facts = read(directory, target);
+    let files = of_context(&facts, Request::default(), &mut Report::default()).unwrap_or_default();
+    let read = |path: &Path| fs::read_to_string(directory.join(path)).ok();
+    let context = Context { name: "", files, arguments: [].into(), read: &read, exists: &|_| true };
+    match assumption::of(&context, &facts, (target, service), report) {
+        Some(Assumed::InPlace(it)) => {
+            start::decide(&context, &it, &facts, service, report).map(Some)
+        }
+        Some(Assumed::Text(text)) => Err(Error::new(text)),
+        None => Ok(None),
+    }
+}
+
+/// The generated stack with its commands followed, and the start of `web`.
+fn adapted(
+    directory: &Path,
+    target: &str,
+    report: &mut Report,
+) -> Result<(skep_compose::Project, Option<Start>)> {
+    let text = compose(directory).to_string();
+    let sources = vec![skep_compose::SourceFile { name: "generated", text: &text }];
+    let options =
+        skep_compose::Options { compat: skep_compose::Compat::Spec, ..Default::default() };
+    let project = skep_compose::load(&sources, &options, &NoFiles).unwrap().project;
+    let stack = stack::Stack {
+        project: &project,
+        directory: "",
+        sources,
+        is_generated: true,
+        disk: &LocalDisk,
+    };
+    let (mut changed, mut web) = (project.clone(), None);
+    for (name, service) in &project.services {
+        let invoked = invocation(&stack, name, service);
+        let Some(start) = start_of(directory, target, &invoked, report)? else { continue };
+        apply(&mut changed, "shop", &invoked, Path::new(""), start.launch.clone());
+        web = web.or(Some(start).filter(|_| name == "web"));
+    }
+    Ok((changed, web))
+}
+
 /// Plans a project with the services of its generated compose file.
 fn plan_in(directory: &Path, target: &str) -> (Result<Plan>, Report) {
-    let service = |(name, service): (&String, &serde_json::Value)| Service {
-        name: name.clone(),
-        command: Vec::new(),
-        variables: service["environment"]
-            .as_object()
-            .into_iter()
-            .flatten()
-            .map(|it| it.0.clone())
-            .collect(),
-    };
-    let services =
-        Vec::from_iter(compose(directory)["services"].as_object().unwrap().iter().map(service));
-    let (request, mut report) = (
-        Request { name: "web", target, services: &services, ..Request::default() },
-        Report::default(),
-    );
-    (decide(&read(directory, target), request, &mut report).map(|(plan, _)| plan), report)
+    let mut report = Report::default();
+    let plan = adapted(directory, target, &mut report).and_then(|(project, start)| {
+        let services = Vec::from_iter(project.services.into_iter().map(|(name, it)| Service {
+            name,
+            command: it.command,
+            variables: it.environment.into_keys().collect(),
+        }));
+        let (services, start) = (services.as_slice(), start.as_ref());
+        let request = Request { name: "web", target, services, start, ..Request::default() };
+        Ok(decide(&read(directory, target), request, &mut report)?.0)
+    });
+    (plan, report)
 }
 
 /// The project's kind with its origin, or `error`.
 fn kind(files: &str, target: &str) -> String {
-    match plan_in(project(files).path(), target) {
-        (Ok(_), report) => format!("{} ({})", report.choices()[0][1], report.choices()[0][2]),
-        (Err(_), _) => "error".to_owned(),
-    }
+    let (plan, report) = plan_in(project(files).path(), target);
+    let row = report.choices().iter().find(|it| it[0] == "project").filter(|_| plan.is_ok());
+    row.map_or("error".to_owned(), |[_, value, origin]| format!("{value} ({origin})"))
 }
 
 /// The kind, the processes and the variables, and then the messages.
 fn summary(directory: &Path) -> String {
     let (plan, report) = plan_in(directory, "");
-    let choices = report.choices().iter().filter(|[subject, ..]| subject != "packages");
+    let choices = report
+        .choices()
+        .iter()
+        .filter(|[subject, ..]| subject != "packages" && subject != "assumed");
     let lines = choices.map(|[subject, value, origin]| format!("{subject}: {value} ({origin})"));
     let failure = plan.err().map(|error| error.message.replace(directory.to_str().unwrap(), "."));
     lines.chain(report.messages().iter().cloned()).chain(failure).map(|line| line + "\n").collect()

@@ -42,7 +42,7 @@ pub(super) fn check_settings(
         Some(_) => return check_type(spin::MANIFEST),
         None => {}
     }
-    if request.target.is_empty() && request.start.is_none() {
+    if request.target.is_empty() && request.start.is_none_or(|it| it.is_in_place) {
         MANIFESTS.into_iter().chain(wrangler::FILES).try_for_each(check_type)?;
     }
     Ok(())

@@ -24,6 +24,8 @@ use crate::{args, flags, out};
 const STATUS_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How long to wait for the job's removal. The leader completes it without this process.
 const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The most that [`output`] keeps.
+const OUTPUT_BYTES_MAX: usize = 1 << 20;
 /// The code of a process that SIGPIPE ends.
 pub(super) const CODE_BROKEN_PIPE: u8 = 141;
 
@@ -52,7 +54,29 @@ pub(crate) async fn run(client: &Client, args: args::ServiceRun) -> CliResult<()
     end_as(&task?)
 }
 
-/// Creates the job, and returns its ID.
+/// The standard output of a command that reads no input.
+pub(crate) async fn output(client: &Client, service: &str, command: &[&str]) -> CliResult<Vec<u8>> {
+    let (service, args) = (service.to_owned(), command.iter().map(|it| (*it).to_owned()).collect());
+    let (mut call, _) =
+        open(client, pb::CommandStart { service, args, ..Default::default() }).await?;
+    let (heartbeats, mut all) = (send_heartbeats(call.to.clone()), Vec::new());
+    let read = async {
+        while let Some(output) = call.from.message().await?.filter(|_| all.len() < OUTPUT_BYTES_MAX)
+        {
+            all.extend(output.texts.into_iter().filter(|it| !it.stderr).flat_map(|it| it.data));
+            if output.is_last {
+                return Ok(all);
+            }
+            send(&call.to, |input| input.is_received = true);
+        }
+        Err(disconnected())
+    };
+    tokio::select! {
+        all = read => all,
+        never = heartbeats => match never {},
+    }
+}
+
 async fn begin(client: &Client, args: args::ServiceRun) -> CliResult<(Call, String)> {
     let mut start = pb::CommandStart::default();
     let mut words = args.words.into_iter();
@@ -68,6 +92,11 @@ async fn begin(client: &Client, args: args::ServiceRun) -> CliResult<(Call, Stri
     start.stdout_is_terminal = io::stdout().is_terminal();
     start.stderr_is_terminal = io::stderr().is_terminal();
     start.invoke = args.invoke;
+    open(client, start).await
+}
+
+/// Creates the job, and returns its ID.
+async fn open(client: &Client, start: pb::CommandStart) -> CliResult<(Call, String)> {
     let (to, mut queued) = mpsc::unbounded_channel();
     send(&to, |first| first.start = Some(start));
     let sent = stream::poll_fn(move |context| queued.poll_recv(context));

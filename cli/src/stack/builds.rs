@@ -26,7 +26,7 @@ use skep_build::{
 use skep_compose::{Build, Interpolation, Warning, discover};
 
 pub(super) use self::check::failed_plans;
-pub(super) use self::commands::adapt;
+pub(super) use self::commands::{adapt, refusal};
 pub(super) use self::earlier::keep_builds;
 use self::exports::follow_exports;
 use self::fetch::Images;
@@ -48,6 +48,7 @@ struct Builds {
     /// Also those of the services that are not built now.
     contexts: Vec<PathBuf>,
     unknowns: Rc<Unknowns>,
+    refusal: Option<skep_api::Error>,
     may_ask: bool,
     is_development: bool,
 }
@@ -115,7 +116,7 @@ pub(crate) fn print_plans(args: &args::Build) -> CliResult<()> {
         }
         planned.map_err(skep_api::Error::from)?;
     }
-    Ok(())
+    Ok(builds.refusal.map_or(Ok(()), Err)?)
 }
 
 fn unchanged(args: &args::Build) -> Unchanged {
@@ -323,6 +324,7 @@ impl Builds {
             images: Vec::new(),
             contexts: Vec::new(),
             unknowns: found.unknowns.clone(),
+            refusal: refusal(found),
             may_ask: found.may_ask,
             is_development: found.is_development,
         };
@@ -399,6 +401,7 @@ impl Builds {
         unchanged: Unchanged,
         edited: &[PathBuf],
     ) -> CliResult<BTreeMap<String, Artifact>> {
+        self.refusal.clone().map_or(Ok(()), Err)?;
         let mut all = Vec::new();
         for image in &self.images {
             let work = Box::pin(async move {

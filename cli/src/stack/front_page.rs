@@ -16,7 +16,7 @@ use skep_images::{HttpOptions, http_error_cause};
 use skep_wire::pb;
 
 use super::files::Found;
-use super::{list_services, of_stack};
+use super::{list_services, of_stack, unapplied};
 use crate::client::{Address, Client};
 use crate::error::{CliError, CliResult};
 use crate::{out, queries};
@@ -40,6 +40,8 @@ pub(super) struct FrontPages {
     stack: String,
     /// By the service's full name.
     guesses: BTreeMap<String, Guesses>,
+    /// Those of these services that run already, of which only the migrations are checked.
+    updated: Vec<String>,
 }
 
 struct Page {
@@ -68,13 +70,16 @@ impl FrontPages {
         let guesses = found.loaded.project.services.iter().filter_map(|(name, service)| {
             let guesses = found.guesses.get(&service.image)?;
             let is_adapted = service.deploy.labels.contains_key(earlier::LABEL);
-            (service.command.is_empty() && (is_adapted || *guesses != Guesses::default()))
-                .then(|| (format!("{stack}_{name}"), guesses.clone()))
+            let needs_migrations = guesses.needs_migrations && found.is_generated;
+            let guesses = Guesses { needs_migrations, ..guesses.clone() };
+            (service.command.is_empty() && (is_adapted || guesses != Guesses::default()))
+                .then(|| (format!("{stack}_{name}"), guesses))
         });
-        let mut pages = Self { stack: stack.to_owned(), guesses: guesses.collect() };
-        for (service, _) in pages.running(client).await? {
-            pages.guesses.remove(&service.spec.name);
-        }
+        let mut pages =
+            Self { stack: stack.to_owned(), guesses: guesses.collect(), updated: Vec::new() };
+        pages.updated =
+            pages.running(client).await?.iter().map(|it| it.0.spec.name.clone()).collect();
+        pages.guesses.retain(|name, it| it.needs_migrations || !pages.updated.contains(name));
         Ok(pages)
     }
 
@@ -105,6 +110,12 @@ impl FrontPages {
         for (service, task) in running {
             let name = &service.spec.name;
             let Some(guesses) = self.guesses.remove(name) else { continue };
+            if guesses.needs_migrations {
+                Box::pin(unapplied::check(client, name, ingress.is_some())).await;
+            }
+            if self.updated.contains(name) {
+                continue;
+            }
             let response = match Box::pin(locate(client, &service, &task, ingress)).await {
                 Ok(Some(page)) => Box::pin(page.follow()).await,
                 Ok(None) => continue,

@@ -35,6 +35,7 @@ impl Survey<'_> {
     pub(super) async fn check(self, found: &mut Found) -> CliResult<()> {
         Box::pin(builds::keep_builds(self.client, found, self.stack, self.builds)).await?;
         builds::adapt(found, self.stack);
+        builds::refusal(found).map_or(Ok(()), Err)?;
         let all = Box::pin(self.obstacles(found, Depth::AsNeeded)).await;
         if all.iter().any(|it| it.is_certain) {
             return Err(self.answer(&all));

@@ -77,3 +77,8 @@ pub use print::{print, print_spec};
 pub use recover::recover;
 pub use shell::split as split_command;
 pub use stack_options::tenant_variables;
+
+/// The variables of an env file, as Compose reads it.
+pub fn dotenv(text: &str) -> Result<std::collections::BTreeMap<String, String>, ComposeError> {
+    spec::dotenv::parse(text, &Default::default())
+}

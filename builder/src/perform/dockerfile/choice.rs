@@ -8,8 +8,8 @@ use std::path::Path;
 
 use skep_api::CollectMap;
 
-use super::Prepared;
 use super::prebuilt::add_modules;
+use super::{Docker, Prepared};
 use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::facts::{Facts, Purpose};
 use crate::formats::decode;
@@ -18,12 +18,12 @@ use crate::formats::dockerignore::Rules;
 use crate::formats::names::DOCKERIGNORE;
 use crate::perform::tools::read;
 use crate::perform::{Job, Surveyed};
+use crate::plan::dockerfile::assumed::{self, Assumed};
 use crate::plan::dockerfile::choice::{
     ABANDONED, DOCKERFILE_ARGUMENT, KEEP_BUILD, MOVES_DATA, UNUSED, is_final, is_project, is_site,
     precedence,
 };
 use crate::plan::dockerfile::files::{self, Context};
-use crate::plan::dockerfile::start::{self, Invocation};
 use crate::plan::dockerfile::{Layout, MOUNTS_ARGUMENT, check_fallback};
 use crate::plan::hosts::PathRules;
 use crate::plan::scope;
@@ -40,7 +40,7 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// `None` if neither a Dockerfile nor the service's command concerns the build. A site that is built
+    /// `None` if no Dockerfile, written or assumed, concerns the build. A site that is built
     /// without its Dockerfile gets that file's `rules`.
     pub(in crate::perform) fn prepare(
         &self,
@@ -48,16 +48,20 @@ impl<'a> Job<'a> {
         report: &mut Report,
     ) -> Result<Option<Prepared>> {
         let (file, service) = (self.dockerfile(), self.docker.service);
-        let name = file.unwrap_or(DOCKERFILE).trim_start_matches("./");
-        let name = if name.contains('\n') { "dockerfile_inline" } else { name };
+        let name = match file.unwrap_or(DOCKERFILE).trim_start_matches("./") {
+            text if text.starts_with(&format!("# {}\n", assumed::NAME)) => assumed::NAME,
+            text if text.contains('\n') => "dockerfile_inline",
+            name => name,
+        };
         let has_file = file.is_some() && self.may_follow(report)?;
-        let is_indirect = self.target.is_empty()
-            && service.is_some_and(|it| !it.is_generated && it.is_indirect());
         let is_kept_site = file.is_some() && !has_file && self.is_kept_site();
-        if !self.context.is_dir() || !(has_file || is_indirect || is_kept_site) {
-            return Ok(None);
-        }
-        let (surveyed, mut own) = (self.survey_context(name)?, Report::default());
+        let surveyed = match has_file || is_kept_site {
+            _ if !self.context.is_dir() => None,
+            true => Some(self.survey_context(name)?),
+            // The build itself reports a failure.
+            false => self.survey().ok(),
+        };
+        let (Some(surveyed), mut own) = (surveyed, Report::default()) else { return Ok(None) };
         let facts = &surveyed.facts;
         let arguments = self.variables.iter().filter_map(|(name, value)| {
             Some((name.clone(), value.clone().or_else(|| std::env::var(name).ok())?))
@@ -105,10 +109,29 @@ impl<'a> Job<'a> {
                 }
             }
         }
-        let layout = is_indirect.then(|| start::plain_layout(&context, facts)).flatten();
-        let Some((layout, service)) = layout.zip(service) else { return Ok(None) };
-        let start = start::decide(&context, &layout, facts, service, report)?;
-        let (directory, variables) = (self.context.to_owned(), self.variables.clone());
+        self.assume(&context, facts, rules, report)
+    }
+
+    /// Prepares an app that is built without a Dockerfile of its own.
+    fn assume(
+        &self,
+        context: &Context<'_>,
+        facts: &Facts,
+        rules: &mut Option<PathRules>,
+        report: &mut Report,
+    ) -> Result<Option<Prepared>> {
+        let (service, mut variables) =
+            (self.docker.service.cloned().unwrap_or_default(), self.own_variables());
+        let layout = match assumed::of(context, facts, (self.target, &service), report) {
+            None => return Ok(None),
+            Some(Assumed::InPlace(layout)) => *layout,
+            Some(Assumed::Text(file)) => {
+                let docker = Docker { file: &file, ..self.docker };
+                return Job { docker, variables: &variables, ..*self }.prepare(rules, report);
+            }
+        };
+        let start = self.start(context, &layout, facts, &mut variables, report)?;
+        let directory = self.context.to_owned();
         Ok(Some(Prepared { layout, start, directory, variables, stages: None, calls: None }))
     }
 
@@ -172,7 +195,7 @@ impl<'a> Job<'a> {
         let (target, service) = (self.target, self.docker.service);
         if self.dockerfile_argument() == Some("follow") {
             return None;
-        } else if service.is_some_and(Invocation::keeps_sqlite) {
+        } else if service.is_some_and(|it| it.keeps_sqlite(facts)) {
             return Some(
                 "the service sets SKEP_SQLITE_DIRECTORY, and its databases could move".into(),
             );
@@ -231,7 +254,7 @@ impl<'a> Job<'a> {
         let stranded = service.and_then(|service| layout.stranded(service)).map(|mount| {
             format!("the service mounts {mount}, but {name} puts the project in {}", layout.home)
         });
-        let sqlite = service.filter(|it| it.keeps_sqlite()).map(|_| {
+        let sqlite = service.filter(|it| it.keeps_sqlite(facts)).map(|_| {
             "the service sets SKEP_SQLITE_DIRECTORY, and its databases could move".to_owned()
         });
         match stranded.or(sqlite.filter(|_| layout.home != crate::plan::dockerfile::HOME)) {

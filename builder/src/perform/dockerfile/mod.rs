@@ -110,6 +110,30 @@ impl Job<'_> {
         Lock::of(&path, Access::Write, "this project", self.note).await
     }
 
+    /// Plans the command, and adds what the build script would see there to the build's `variables`.
+    fn start(
+        &self,
+        context: &Context<'_>,
+        layout: &Layout,
+        facts: &Facts,
+        variables: &mut BTreeMap<String, Option<String>>,
+        report: &mut Report,
+    ) -> Result<Start> {
+        let service = self.docker.service.cloned().unwrap_or_default();
+        let start = start::decide(context, layout, facts, &service, report)?;
+        let command = start.launch.command.join(" ");
+        if service.name.is_empty() && layout.base != Base::Compiled && !command.is_empty() {
+            let text =
+                format!("its command is not a server's, so a service must state it: `{command}`");
+            report.warn(
+                &Origin::file(if start.is_in_place { self.name } else { context.name }),
+                text,
+            );
+        }
+        variables.extend(for_tools(&start.moved).into_iter().filter(|_| start.moves_script));
+        Ok(start)
+    }
+
     fn lay_out(
         &self,
         context: &Context<'_>,
@@ -131,22 +155,12 @@ impl Job<'_> {
             staged = Some(Facts::read(&directory, Purpose::Build, &scope::of_project(DOCKERFILE))?);
             variables.extend(for_tools(&layout.build_variables(self.docker.service)));
         }
-        let (facts, service) = (staged.as_ref().unwrap_or(facts), self.docker.service.cloned());
-        let start = start::decide(context, &layout, facts, &service.unwrap_or_default(), report)?;
+        let facts = staged.as_ref().unwrap_or(facts);
+        let start = self.start(context, &layout, facts, &mut variables, report)?;
         for (name, value) in start.go.iter().flat_map(|it| &it.variables) {
             // Of two flags, Go takes the later one.
             let own = self.variable(name).filter(|_| name == "GOFLAGS").unwrap_or_default();
             variables.insert(name.clone(), Some(format!("{own} {value}").trim().to_owned()));
-        }
-        if self.docker.service.is_none()
-            && layout.base != Base::Compiled
-            && !start.launch.command.is_empty()
-        {
-            let text = format!(
-                "its command is not a server's, so a service must state it: `{}`",
-                start.launch.command.join(" ")
-            );
-            report.warn(&Origin::file(context.name), text);
         }
         let calls = Some(Calls {
             tree: stages.trees.path(IMAGE, Path::new("/")),
@@ -164,7 +178,7 @@ impl Job<'_> {
 
 impl Prepared {
     /// `files` takes the paths in the cache, which nobody edits.
-    fn job<'a>(&'a self, outer: &Job<'a>, files: &'a BuildFiles) -> Job<'a> {
+    fn job<'a>(&'a self, outer: &'a Job<'a>, files: &'a BuildFiles) -> Job<'a> {
         Job {
             context: &self.directory,
             target: self.start.go.as_ref().map_or(&self.layout.target.1, |it| &it.package),
@@ -175,6 +189,7 @@ impl Prepared {
                 outer.files
             },
             docker: Docker {
+                accepted: outer.accepted(),
                 start: Some(&self.start),
                 calls: self.calls.as_ref(),
                 path_rules: matches!(self.layout.base, Base::Site(_))
@@ -218,11 +233,17 @@ impl Prepared {
         let interpreters = outer.files.interpreters.clone();
         let (layout, files) = (&self.layout, BuildFiles { interpreters, ..BuildFiles::default() });
         let mut job = self.job(outer, &files);
-        let Some(stages) = &self.stages else { return Box::pin(job.run_project()).await };
-        let (outside, trees) = (Arc::new(TempDir::with_prefix("skep-build-")?), &stages.trees);
-        let own = Job { files: &files, ..job };
-        let last = Box::pin(stages.run_scripts(outer, &own, layout, outside.path())).await?;
-        job.docker.last_stage = Some(&last).filter(|_| layout.script.is_some());
+        // Without a service, the image has the command's variables.
+        let has_process = outer.docker.service.is_none() && !self.start.launch.variables.is_empty();
+        if self.stages.is_none() && !has_process {
+            return Box::pin(job.run_project()).await;
+        }
+        let outside = Arc::new(TempDir::with_prefix("skep-build-")?);
+        let (own, mut last) = (Job { files: &files, ..job }, None);
+        if let Some(stages) = &self.stages {
+            last = Some(Box::pin(stages.run_scripts(outer, &own, layout, outside.path())).await?);
+        }
+        job.docker.last_stage = last.as_ref().filter(|_| layout.script.is_some());
         let process = layout.process(&self.start, outer.docker.service);
         let older_python = layout.older_python();
         let placement = Placement {
@@ -232,13 +253,13 @@ impl Prepared {
             process,
         };
         job.docker.placement = Some(&placement);
-        match Box::pin(job.run_project()).await.map_err(|it| self.located(it))? {
-            Artifact::Component(bytes) => {
+        match (Box::pin(job.run_project()).await.map_err(|it| self.located(it))?, &self.stages) {
+            (Artifact::Component(bytes), Some(Stages { trees, .. })) => {
                 let path = trees.path("component.wasm", Path::new("/"));
                 write(&path, &bytes)?;
                 component_archive(&placement.apply(SourceImage::component(&path)), &bytes)
             }
-            artifact => Ok(artifact),
+            (artifact, _) => Ok(artifact),
         }
     }
 }

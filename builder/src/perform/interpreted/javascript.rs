@@ -99,6 +99,8 @@ pub(super) fn pack(
     let mut node = command("node", &cache.with_file_name("work"));
     // It makes no connection, and parsing certificates can double the start of Node.js.
     node.env_remove("NODE_EXTRA_CA_CERTS");
+    // The generators inherit these. Other users can read a command line.
+    node.envs(app.variables.iter().filter(|it| it.0 != "NODE_OPTIONS"));
     node.arg("pack.mjs").arg(job.to_string()).stdout(Stdio::piped());
     let purpose = format!("compile {}", built.entry);
     move || Ok(run(&mut node, &purpose)?.lines().next_back().map(PathBuf::from))

@@ -52,7 +52,7 @@ impl Steps {
         // A build without a compose file has no arguments.
         let inherited = [DISABLE, VERSION].map(|it| Some((it.to_owned(), std::env::var(it).ok()?)));
         let mut variables = map_of(inherited.into_iter().flatten());
-        variables.extend(app.variables.iter().cloned());
+        variables.extend(app.variables.clone());
         variables.extend(job.variables.iter().filter_map(|(name, value)| {
             Some((name.clone(), value.clone().or_else(|| std::env::var(name).ok())?))
         }));

@@ -5,6 +5,7 @@
 //! the results, so that later instructions apply to them. It builds the last stage like any other
 //! project, with the entry point that `start` finds in the command.
 
+pub(crate) mod assumed;
 mod binaries;
 pub(crate) mod choice;
 pub(crate) mod files;
@@ -211,10 +212,8 @@ impl Layout {
         files
     }
 
-    /// That of a project without a Dockerfile.
-    pub(crate) fn plain(base: Base) -> Self {
-        let stage = Stage { directory: HOME.into(), ..Stage::default() };
-        Self { base, root: HOME.into(), home: HOME.into(), stage, ..Self::default() }
+    fn plain(base: Base) -> Self {
+        Self { base, root: HOME.into(), home: HOME.into(), ..Self::default() }
     }
 
     /// Copies what the mounts of the source would have shown, since a Dockerfile may rely on them.

@@ -64,6 +64,8 @@ pub(super) struct Stage {
     pub(super) command: Vec<String>,
     /// That of the later of these two.
     pub(super) command_line: usize,
+    /// Where the project states an assumed command.
+    pub(super) command_origin: Option<Origin>,
     pub(super) is_exposed: bool,
     pub(super) volumes: Vec<String>,
     /// The words before a command in shell form, unless they are the usual ones.
@@ -105,6 +107,7 @@ impl Stage {
         } else {
             (&self.entrypoint, &self.command, context.origin(self.command_line))
         };
+        let origin = self.command_origin.clone().unwrap_or(origin);
         (first.iter().skip_while(|it| it.is_empty()).chain(rest).cloned().collect(), origin)
     }
 

@@ -71,7 +71,7 @@ impl Reader<'_> {
             }
             Node::Background(inner) => {
                 let scope = Scope { is_background: true, ..scope.checked(Usage::Ignored) };
-                self.child(scope.undecided(), |it, scope| it.run(inner, scope))?;
+                self.child(scope, |it, scope| it.run(inner, scope))?;
                 self.decline("`&`");
                 SUCCESS
             }

@@ -82,6 +82,8 @@ pub(super) struct Command {
     pub(super) is_certain: bool,
     pub(super) is_repeated: bool,
     pub(super) is_background: bool,
+    /// It would be certain, but runs beside other programs.
+    pub(super) is_beside: bool,
 }
 
 #[derive(Default)]

@@ -12,6 +12,9 @@ use crate::plan::launch::{option_names, value};
 const SHELLS: &str = "sh bash dash ash ksh zsh";
 /// With these, a package manager runs another package's script.
 const FILTERS: &str = "--filter -F --workspace -w workspace --prefix --cwd --dir -C";
+/// The options of `concurrently` that have a value.
+const RUNNER_OPTIONS: &str = "-c --prefix-colors -n --names -p --prefix -s --success -l --prefix-length \
+    -t --timestamp-format -m --max-processes --restart-tries --restart-after --hide";
 /// These succeed, and change nothing.
 pub(super) const INERT: &str = ": echo printf true umask pwd sleep";
 /// A script runs these for their effect on a machine, and not for their status.
@@ -74,6 +77,12 @@ impl Reader<'_> {
             if let Some((shell, options)) = parts.split_first() {
                 return self.shell((Some(name), &text), (shell, options), words, scope);
             }
+        }
+        if let Some((lines, is_parallel)) = runner_lines(program, &all[1..]) {
+            self.reading.wrapper.get_or_insert((self.origin.clone(), program.to_owned()));
+            let scope = Scope { is_background: scope.is_background || is_parallel, ..scope };
+            let text = lines.join(if is_parallel { "\n" } else { " && " });
+            return self.shell((None, &text), ("sh", &[]), &[], scope);
         }
         match self.package_script(&step, scope)? {
             Some(end) => Ok(end),
@@ -203,17 +212,39 @@ impl Reader<'_> {
         if is_examined {
             self.doubt(&format!("the status of `{}`", step.shown()));
         }
+        let is_reached = !(scope.is_undecided || self.may_have_left || is_examined);
         self.reading.commands.push(Command {
             step,
             directory: self.state.directory.clone(),
             origin: self.origin.clone(),
             usage,
-            is_certain: !(scope.is_undecided || self.may_have_left || is_examined),
+            is_certain: is_reached && !is_background,
+            is_beside: is_reached && is_background,
             is_repeated,
             is_background,
         });
         End::Status((!is_examined).then_some(true))
     }
+}
+
+/// The command lines of `concurrently` or `npm-run-all`, and whether they run side by side.
+fn runner_lines(program: &str, words: &[&str]) -> Option<(Vec<String>, bool)> {
+    let is_concurrently = is_among("concurrently conc", program);
+    (is_concurrently || is_among("npm-run-all run-p run-s", program)).then_some(())?;
+    let is_value = |at: usize| is_concurrently && at > 0 && is_among(RUNNER_OPTIONS, words[at - 1]);
+    let line = |word: &str| match word.split_once(':').filter(|it| is_among("npm pnpm yarn", it.0))
+    {
+        Some((_, script)) => format!("npm run {script}"),
+        None if is_concurrently => format!("({word})"),
+        None => format!("npm run {word}"),
+    };
+    let plain = (0..words.len()).filter(|at| !words[*at].starts_with('-') && !is_value(*at));
+    let group = words.iter().rposition(|it| is_among("-p --parallel -s --serial --sequential", it));
+    let is_parallel =
+        is_concurrently || program == "run-p" || group.is_some_and(|it| words[it].contains("-p"));
+    // A later group waits for the earlier ones.
+    let is_one_group = is_concurrently || group.is_none_or(|at| plain.clone().all(|it| it > at));
+    is_one_group.then(|| (plain.map(|at| line(words[at])).collect(), is_parallel))
 }
 
 /// The words after a script's name that reach the script. npm keeps the options before `--`.

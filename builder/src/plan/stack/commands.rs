@@ -10,8 +10,10 @@ use skep_compose::{
     VolumeMount, is_cleared,
 };
 
+use super::withheld::secret_name;
 use super::{Stack, earlier, settings};
 use crate::plan::dockerfile::start::{Invocation, Launch};
+use crate::plan::project::WEB;
 
 const OPTIONS: &str = "x-skep";
 /// The options that a migration takes from its service. The others concern serving.
@@ -54,7 +56,10 @@ pub fn of_image(
         ))
         .hint(format!("give service {other} its own `build:` and `image:`")));
     }
-    let mut chosen = servers.first().copied().or(invocations.get(name)).cloned();
+    let web = invocations.get(WEB).filter(|it| {
+        it.is_generated && project.services[WEB].build == project.services[name].build
+    });
+    let mut chosen = web.or(servers.first().copied()).or(invocations.get(name)).cloned();
     if let Some(chosen) = &mut chosen {
         chosen.settings.extend(servers.iter().skip(1).flat_map(|it| it.settings.clone()));
     }
@@ -92,11 +97,23 @@ pub fn invocation(stack: &Stack<'_>, name: &str, service: &Service) -> Invocatio
     }
 }
 
-/// Gives the service `name` its new command, and adds its migrations to the project.
-pub fn apply(project: &mut Project, stack: &str, name: &str, context: &Path, mut launch: Launch) {
-    let mut service = project.services[name].clone();
-    if let Some((file, target)) = launch.env_file.take() {
-        let (source, file) = (format!("{name}-dotenv"), context.join(file).display().to_string());
+/// Gives the `invoked` service its new command, and adds its migrations and companions to the project.
+pub fn apply(
+    project: &mut Project,
+    stack: &str,
+    invoked: &Invocation,
+    context: &Path,
+    mut launch: Launch,
+) {
+    let (name, is_generated) = (invoked.name.as_str(), invoked.is_generated);
+    let Some(mut service) = project.services.remove(name) else { return };
+    if launch.is_dropped {
+        let all = project.services.values_mut();
+        return all.for_each(|it| it.depends_on.0.retain(|it| it.service != name));
+    }
+    for (file, target) in std::mem::take(&mut launch.secrets) {
+        let source = if is_generated { secret_name(&file) } else { format!("{name}-dotenv") };
+        let file = context.join(file).display().to_string();
         project
             .secrets
             .entry(source.clone())
@@ -113,25 +130,52 @@ pub fn apply(project: &mut Project, stack: &str, name: &str, context: &Path, mut
             ..VolumeMount::default()
         });
     }
+    let stem = match name {
+        WEB if is_generated && !launch.has_dockerfile => "migrate".to_owned(),
+        _ if invoked.is_release() => name.to_owned(),
+        _ => format!("{name}-migrate"),
+    };
+    let free = |project: &Project, stem: &str| {
+        let mut names = [stem.to_owned()].into_iter().chain((2..).map(|at| format!("{stem}-{at}")));
+        names.find(|it| !project.services.contains_key(it)).unwrap_or_default()
+    };
     for step in std::mem::take(&mut launch.migrations) {
-        let mut names = [format!("{name}-migrate")]
-            .into_iter()
-            .chain((2..).map(|at| format!("{name}-migrate-{at}")));
-        let own = names.find(|own| !project.services.contains_key(own)).unwrap_or_default();
+        // A Procfile's `release` or the user may have stated it already.
+        let is_same = |it: &Service| has_option(it, "before_update") && it.command == step.command;
+        if !launch.has_dockerfile && project.services.values().any(is_same) {
+            continue;
+        }
         let mut migration = launched(as_migration(service.clone()), step);
-        if migration.image.is_empty() {
+        if is_generated {
+            migration.build = service.build.clone();
+        } else if migration.image.is_empty() {
             migration.image = format!("{stack}-{name}:latest").to_lowercase();
         }
+        let own = free(project, &stem);
         project.services.insert(own.clone(), migration);
-        let condition = Condition::CompletedSuccessfully;
-        service.depends_on.0.push(Dependency {
-            service: own,
-            condition,
-            restart: false,
-            required: true,
-        });
+        service.depends_on.0.push(after(own));
     }
-    project.services.insert(name.to_owned(), launched(service, launch));
+    let own = if invoked.is_release() { free(project, name) } else { name.to_owned() };
+    for other in
+        project.services.values_mut().filter(|it| own != name && !has_option(it, "before_update"))
+    {
+        other.depends_on.0.push(after(own.clone()));
+    }
+    let companions = std::mem::take(&mut launch.companions);
+    project.services.insert(own, launched(service.clone(), launch));
+    (service.ports, service.restart) = (Vec::new(), "on-failure".to_owned());
+    for companion in companions {
+        project.services.insert(free(project, name), launched(service.clone(), companion));
+    }
+}
+
+fn after(service: String) -> Dependency {
+    Dependency {
+        service,
+        condition: Condition::CompletedSuccessfully,
+        restart: false,
+        required: true,
+    }
 }
 
 /// `ENV` is repeated in the service, because nodes of 0.5.0 do not read it from such an image.

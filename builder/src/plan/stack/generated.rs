@@ -8,8 +8,8 @@ use crate::facts::Facts;
 use crate::formats::spin;
 use crate::plan::component::wash::Wash;
 use crate::plan::kind::{self, App, Kind};
-use crate::plan::processes::{Process, Processes, Variable};
-use crate::plan::project::{Project, WEB};
+use crate::plan::processes::{Processes, Role};
+use crate::plan::project::{Project, RELEASE, WEB};
 use crate::plan::worker::Worker;
 use crate::plan::{Request, instance, rust, sqlite};
 
@@ -26,14 +26,17 @@ pub(crate) fn compose_file(facts: &Facts, sources: &Facts, tenant: Option<&str>)
     project.check_wrangler(kind.as_ref())?;
     let processes = match &kind {
         Some(kind) => Processes::of(&project, kind, report),
-        None => Processes::only_web(),
+        None => Processes::default(),
     };
     let mut compose = of_processes(&processes, tenant);
     if let Some(Kind::App(App::Python(entry))) = &kind {
         instance::add_volume(facts, entry, &mut compose);
         sqlite::add_volume(facts, &mut compose);
-    } else if let Some(Kind::App(App::JavaScript(entry))) = &kind {
-        crate::plan::env_templates::add_secrets(facts, entry, &mut compose);
+    } else if let Some(Kind::App(_) | Kind::NpmComponent) | None = kind
+        && !kind::has_own_manifest(&project)
+        && sqlite::is_of_javascript(facts)
+    {
+        sqlite::mount_volume(&mut compose);
     } else if let Some(Kind::Rust) = kind
         && rust::names_tokio(facts)
     {
@@ -60,41 +63,45 @@ pub(crate) fn compose_file(facts: &Facts, sources: &Facts, tenant: Option<&str>)
 
 /// The compose file for a component beside it.
 pub(crate) fn of_component(file: &str, tenant: Option<&str>) -> String {
-    let mut compose = of_processes(&Processes::only_web(), tenant);
+    let mut compose = of_processes(&Processes::default(), tenant);
     compose["services"][WEB]["build"] = literal(&format!("./{file}")).into();
     format!("{compose:#}")
 }
 
 fn of_processes(processes: &Processes, tenant: Option<&str>) -> Value {
-    let (mut services, migrations) = (Map::new(), &processes.migrations);
-    if let Some(variables) = &processes.web {
-        let mut web = service(variables, migrations);
+    let (mut services, mut plain) = (Map::new(), json!({ "build": "." }));
+    for variable in &processes.variables {
+        plain["environment"][&variable.name] = literal(&variable.value).into();
+    }
+    let mut later = plain.clone();
+    if processes.others.iter().any(|it| it.role == Role::Migration) {
+        later["depends_on"][RELEASE]["condition"] = "service_completed_successfully".into();
+    }
+    if !processes.lacks_web {
+        let mut web = later.clone();
         web["ports"] = json!([if tenant.is_some() { "0:80" } else { "8080:80" }]);
         services.insert(WEB.to_owned(), web);
     }
-    let with_command = |process: &Process, after: &[Process]| {
-        let mut service = service(&process.variables, after);
-        service["command"] = process.command.iter().map(|word| literal(word)).collect();
-        service
-    };
-    for (at, migration) in migrations.iter().enumerate() {
-        let mut service = with_command(migration, &migrations[..at]);
-        service["x-skep"] = json!({ "before_update": true });
-        services.insert(migration.name.clone(), service);
-    }
-    for worker in &processes.workers {
-        services.insert(worker.name.clone(), with_command(worker, migrations));
+    for process in processes.others.iter().filter(|it| it.role != Role::Optional) {
+        let mut service = if process.role == Role::Migration { &plain } else { &later }.clone();
+        service["command"] = process.words.iter().map(|word| literal(word)).collect();
+        match process.role {
+            Role::Migration => service["x-skep"] = json!({ "before_update": true }),
+            Role::Script => service["restart"] = "on-failure".into(),
+            _ => {}
+        }
+        services.insert(process.name.clone(), service);
     }
     if let Some(worker) = &processes.worker {
-        add_worker(worker, processes.web.as_deref().unwrap_or_default(), &mut services);
+        add_worker(worker, &plain, &mut services);
     }
     let name = tenant.map(|it| ("name", json!(it)));
     [("services", Value::from(services))].into_iter().chain(name).collect()
 }
 
-fn add_worker(worker: &Worker, variables: &[Variable], services: &mut Map<String, Value>) {
+fn add_worker(worker: &Worker, plain: &Value, services: &mut Map<String, Value>) {
     for cron in &worker.crons {
-        let mut job = service(variables, &[]);
+        let mut job = plain.clone();
         job["command"] = json!(cron.command);
         // As at Cloudflare, a run is neither repeated nor skipped.
         job["deploy"] =
@@ -107,18 +114,6 @@ fn add_worker(worker: &Worker, variables: &[Variable], services: &mut Map<String
             service["x-skep"]["stores"][store] = json!({});
         }
     }
-}
-
-fn service(variables: &[Variable], migrations: &[Process]) -> Value {
-    let mut service = json!({ "build": "." });
-    for variable in variables {
-        service["environment"][&variable.name] = literal(&variable.value).into();
-    }
-    for migration in migrations {
-        service["depends_on"][&migration.name]["condition"] =
-            "service_completed_successfully".into();
-    }
-    service
 }
 
 /// Keeps a text from being interpolated.

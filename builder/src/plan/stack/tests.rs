@@ -189,8 +189,11 @@ fn a_built_service_expects_localhost_if_a_setting_names_a_server_there() {
 
 #[test]
 fn an_exported_value_keeps_its_meaning_in_a_task() {
-    assert_eq!(withheld::in_task("sqlite:///home/a/b.db", "/home/a").unwrap(), "sqlite:///b.db");
-    assert_eq!(withheld::in_task("http://a/", "/").unwrap(), "http://a/");
-    assert_eq!(withheld::in_task("http://a/app/b", "/app").unwrap(), "http://a/app/b");
-    assert_eq!(withheld::in_task("a{{b", "/"), None);
+    assert_eq!(
+        withheld::in_task("sqlite:///home/a/b.db", "/home/a", "").unwrap(),
+        "sqlite:///b.db"
+    );
+    assert_eq!(withheld::in_task("http://a/", "/", "").unwrap(), "http://a/");
+    assert_eq!(withheld::in_task("http://a/app/b", "/app", "").unwrap(), "http://a/app/b");
+    assert_eq!(withheld::in_task("a{{b", "/", ""), None);
 }

@@ -1,13 +1,19 @@
-//! The settings that a compiled server reads, and that no image has because they may hold passwords: files, and the shell's variables.
+//! The settings that a server reads, and that no image has because they may hold passwords: files, and the shell's variables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde_json::{Value, json};
 
+use crate::diagnostics::Report;
 use crate::facts::Facts;
 use crate::formats::names;
+use crate::plan::Request;
+use crate::plan::dockerfile::HOME;
+use crate::plan::files::suggests_settings;
 use crate::plan::follow::is_among;
+use crate::plan::kind::{self, App, Kind};
+use crate::plan::project::Project;
 use crate::plan::rust::{self, environment::Setting};
 
 /// Those of the files that count as settings if git ignores them.
@@ -16,13 +22,15 @@ const EXTENSIONS: [&str; 5] = ["ini", "json", "toml", "yaml", "yml"];
 const OTHER_CODE: [&str; 6] = ["build.rs", "examples", "target", "tests", "vendor", "xtask"];
 /// The variables that describe this machine or its tools, and the beginnings of further ones.
 const OF_MACHINE: &str = "CI HOME HOSTNAME LANG LOGNAME PATH PWD SHELL TERM TMPDIR USER";
-const OF_TOOLS: [&str; 6] = ["CARGO_", "LC_", "SKEP_", "SSH_A", "SSL_CERT_", "XDG_"];
+const OF_TOOLS: &str = "CARGO_ LC_ NODE_EXTRA NODE_OPTIONS NODE_PATH NPM_ PYTHON SKEP_ SSH_A SSL_CERT_ VIRTUAL_ENV XDG_";
 /// The calls that give a prefix to config, envy, figment and Viper, in capitals.
 const PREFIX_CALLS: [&str; 3] = ["WITH_PREFIX", "PREFIXED", "SETENVPREFIX"];
 
 pub(crate) struct Language {
-    extension: &'static str,
+    extensions: &'static str,
     manifest: &'static str,
+    /// The project's directory in a task, without the last slash.
+    home: &'static str,
     /// A project with one of these libraries reads `defaults` without naming them.
     libraries: &'static [&'static str],
     defaults: &'static [&'static str],
@@ -40,20 +48,48 @@ pub struct Inherited {
 }
 
 pub(super) const GO: Language = Language {
-    extension: "go",
+    extensions: "go",
+    home: "",
     manifest: "go.mod",
     libraries: &["dotenv", "gotenv", "viper"],
     defaults: &[".env", "app.env"],
 };
 pub(super) const RUST: Language = Language {
-    extension: "rs",
+    extensions: "rs",
+    home: "",
     manifest: "Cargo.toml",
     libraries: &["dotenv"],
     defaults: &[".env"],
 };
 
+/// A framework or the command may load its env files, so it needs no library.
+pub(in crate::plan) const PYTHON: Language =
+    Language { extensions: "py", home: HOME, manifest: "", libraries: &[], defaults: &[".env"] };
+pub(in crate::plan) const JAVASCRIPT: Language = Language {
+    extensions: "cjs js jsx mjs mts ts tsx",
+    defaults: &[".env", ".env.local", ".env.production"],
+    ..PYTHON
+};
+
 pub(crate) fn language(facts: &Facts) -> Option<&'static Language> {
-    (rust::names_tokio(facts).then_some(&RUST)).or(facts.has_file(GO.manifest).then_some(&GO))
+    let project = Project::new(facts, Request::default());
+    match kind::decide(&project, &mut Report::default()).ok()?.map(|it| it.0) {
+        _ if rust::names_tokio(facts) => Some(&RUST),
+        _ if facts.has_file(GO.manifest) => Some(&GO),
+        Some(Kind::App(App::Python(_))) => Some(&PYTHON),
+        Some(Kind::App(_) | Kind::NpmComponent) | None => Some(&JAVASCRIPT),
+        _ => None,
+    }
+}
+
+impl Language {
+    fn has(&self, path: &Path) -> bool {
+        path.extension().is_some_and(|it| is_among(self.extensions, &it.to_string_lossy()))
+    }
+
+    fn is_interpreted(&self) -> bool {
+        self.libraries.is_empty()
+    }
 }
 
 /// The texts of the server's own files, joined.
@@ -67,13 +103,38 @@ fn text_of(facts: &Facts, is_wanted: &dyn Fn(&Path) -> bool) -> String {
 }
 
 fn code_of(facts: &Facts, language: &Language) -> String {
-    text_of(facts, &|it| it.extension() == Some(language.extension.as_ref())).replace('`', "\"")
+    text_of(facts, &|it| language.has(it)).replace(['`', '\''], "\"")
+}
+
+/// The words of an interpreted app's files that mention its environment, and of those that list variables.
+fn words(facts: &Facts, language: &Language) -> BTreeSet<String> {
+    let lists = |path: &Path| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        names::is_env_file(&name) || is_among("Procfile package.json config.json", &name)
+    };
+    let mut all = BTreeSet::new();
+    for path in facts.paths().filter(|it| language.has(it) || lists(it)) {
+        let mut text = facts.text(path).unwrap_or_default();
+        // These libraries read variables that the code has in lower case, or not at all.
+        if text.contains("BaseSettings") {
+            text = text.to_uppercase();
+        } else if ["dj_database_url", "env.db("].iter().any(|it| text.contains(it)) {
+            text += " DATABASE_URL";
+        }
+        if lists(path) || ["env", "config"].iter().any(|it| text.to_lowercase().contains(it)) {
+            all.extend(
+                text.split(|it: char| !it.is_alphanumeric() && it != '_').map(str::to_owned),
+            );
+        }
+    }
+    all
 }
 
 /// Those of `names` that the code has as a string, or whose first word it gives a library as the prefix.
 fn variables(facts: &Facts, language: &Language, mut names: Vec<String>) -> Vec<String> {
     let code = code_of(facts, language);
     let upper = code.to_uppercase().replace("_\")", "\")");
+    let words = language.is_interpreted().then(|| words(facts, language)).unwrap_or_default();
     names.retain(|name| {
         let has_prefix = name.split_once('_').is_some_and(|(first, _)| {
             code.contains(&format!("\"{first}_\""))
@@ -81,7 +142,7 @@ fn variables(facts: &Facts, language: &Language, mut names: Vec<String>) -> Vec<
         });
         // The second is a tag of a Go struct.
         let forms = [format!("\"{name}\""), format!(":\"{name},"), format!("${{{name}}}")];
-        (has_prefix || forms.iter().any(|it| code.contains(it)))
+        (has_prefix || words.contains(name) || forms.iter().any(|it| code.contains(it)))
             && name.starts_with(|it: char| it.is_ascii_uppercase())
             && !is_of_machine(name)
     });
@@ -89,11 +150,11 @@ fn variables(facts: &Facts, language: &Language, mut names: Vec<String>) -> Vec<
 }
 
 fn is_of_machine(name: &str) -> bool {
-    is_among(OF_MACHINE, name) || OF_TOOLS.iter().any(|it| name.starts_with(it))
+    is_among(OF_MACHINE, name) || OF_TOOLS.split(' ').any(|it| name.starts_with(it))
 }
 
-/// The variables that the code or the project's own `[env]` names, with the values that `cargo run` or `go run`
-/// would choose. `directory` is the project's, as the shell names it.
+/// The variables that the code or the project's own `[env]` names, with the values that it would get on
+/// this machine. `directory` is the project's, as the shell names it.
 pub(crate) fn inherited(
     (facts, directory): (&Facts, &Path),
     language: &Language,
@@ -114,34 +175,54 @@ pub(crate) fn inherited(
             _ if replaces.is_some() => return None,
             _ => ("Cargo's", Some(&setting?.value), facts.root.as_path()),
         };
-        let value = value.and_then(|it| in_task(it, &project.to_string_lossy()));
+        let value = value.and_then(|it| in_task(it, &project.to_string_lossy(), language.home));
         Some(Inherited { name, value, replaces, source })
     };
     names.into_iter().filter_map(choose).collect()
 }
 
-/// An exported value for a task, in which the project is at `/`. A service would take `{{` for a template.
-pub(crate) fn in_task(value: &str, directory: &str) -> Option<String> {
+/// An exported value for a task, in which the project is at `home`. A service would take `{{` for a template.
+pub(crate) fn in_task(value: &str, directory: &str, home: &str) -> Option<String> {
     let start = format!("{}/", directory.trim_end_matches('/'));
     // After a host's name or another directory, it is a part of another path.
     let own = value.split_once(&start).filter(|it| !it.0.ends_with(char::is_alphanumeric));
-    let moved = own.map_or(value.to_owned(), |(before, rest)| format!("{before}/{rest}"));
+    let moved = own.map_or(value.to_owned(), |(before, rest)| format!("{before}{home}/{rest}"));
     (!value.contains("{{")).then_some(moved)
+}
+
+/// The files that the server reads, by their paths in the project.
+pub(in crate::plan) fn files<'a>(facts: &'a Facts, language: &Language) -> Vec<&'a str> {
+    let code = code_of(facts, language);
+    let manifests =
+        text_of(facts, &|it| !language.is_interpreted() && it.ends_with(language.manifest));
+    let has_library = language.libraries.iter().any(|name| manifests.contains(name));
+    let is_read = |file: &&str| {
+        let (directory, name) = file.rsplit_once('/').unwrap_or(("", file));
+        if !language.is_interpreted() {
+            return (has_library && language.defaults.contains(file)) || is_named(file, &code);
+        }
+        let has_code = || facts.names(directory).iter().any(|it| language.has(it.as_ref()));
+        // An app may write to any other file that git ignores.
+        let is_data = EXTENSIONS.iter().any(|it| name.ends_with(it)) && !suggests_settings(name);
+        (language.defaults.contains(&name) && (directory.is_empty() || has_code()))
+            || (is_named(file, &code) && !is_data)
+    };
+    let all = facts.paths().filter(|it| is_withheld(facts, it));
+    all.filter_map(Path::to_str).filter(is_read).collect()
+}
+
+/// The name of the secret with a file of the project.
+pub(super) fn secret_name(file: &str) -> String {
+    let name = file.strip_prefix('.').map_or(file.to_owned(), |it| format!("dot{it}"));
+    name.replace(|it: char| !it.is_ascii_alphanumeric(), "-").trim_matches('-').to_owned()
 }
 
 /// Gives the files to the generated services as secrets, at their own paths.
 pub(super) fn add_secrets(facts: &Facts, language: &Language, compose: &mut Value) {
-    let code = code_of(facts, language);
-    let manifests = text_of(facts, &|it| it.ends_with(language.manifest));
-    let has_library = language.libraries.iter().any(|name| manifests.contains(name));
     let mut secrets = Vec::new();
-    for file in facts.paths().filter(|it| is_withheld(facts, it)).filter_map(Path::to_str) {
-        if (has_library && language.defaults.contains(&file)) || is_named(file, &code) {
-            let source = file.strip_prefix('.').map_or(file.to_owned(), |it| format!("dot{it}"));
-            let source = source.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
-            compose["secrets"][&source] = json!({ "file": file });
-            secrets.push(json!({ "source": source, "target": format!("/{file}") }));
-        }
+    for file in files(facts, language) {
+        compose["secrets"][secret_name(file)] = json!({ "file": file });
+        secrets.push(json!({ "source": secret_name(file), "target": format!("/{file}") }));
     }
     let services = compose["services"].as_object_mut().filter(|_| !secrets.is_empty());
     for service in services.into_iter().flat_map(|it| it.values_mut()) {

@@ -76,7 +76,7 @@ fn a_rust_server_gets_the_withheld_settings_that_it_reads_as_secrets() {
              COPY --from=build /target/debug/a /.env ./\nCMD [\"./a\"]"
         );
         let launch = dockerfiles::follow("Cargo.toml>|.env>A=1", &text, "").1;
-        assert_eq!(launch.env_file.unwrap().1, format!("{directory}.env"));
+        assert_eq!(launch.secrets[0].1, format!("{directory}.env"));
     }
 }
 

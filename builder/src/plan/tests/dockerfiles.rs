@@ -254,7 +254,7 @@ fn a_replaced_mount_completes_a_partial_copy() {
     let (layout, launch, _) =
         try_follow(files, text, "", ("SKEP_COPY", "./:/w"), Invocation::default()).unwrap();
     assert!(layout.files.contains_key(Path::new("/w/page.html")));
-    assert_eq!(launch.env_file.unwrap().1, "/w/.env");
+    assert_eq!(launch.secrets[0].1, "/w/.env");
 }
 
 #[test]

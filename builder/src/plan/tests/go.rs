@@ -59,7 +59,7 @@ fn a_go_stage_for_development_finds_its_module() {
         assert_eq!(start.go.unwrap().package, "cmd");
         assert_eq!(start.launch.variables["PWD"], "/app");
         let secret = ("back/app.env".to_owned(), "/app/app.env".to_owned());
-        assert_eq!(start.launch.env_file, Some(secret));
+        assert_eq!(start.launch.secrets, [secret]);
     }
 }
 

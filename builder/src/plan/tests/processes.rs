@@ -1,5 +1,4 @@
 use expect_test::expect_file;
-use serde_json::json;
 
 use super::*;
 
@@ -250,19 +249,11 @@ fn a_project_without_a_server_gets_no_web_service() {
 }
 
 #[test]
-fn every_service_waits_for_the_release_and_texts_are_not_interpolated() {
-    let procfile =
-        "Procfile>web: A='$1' node api.js\nrelease: npm run migrate\nworker: node jobs.js '$2'";
-    let completed = json!({"condition": "service_completed_successfully"});
-    let (both, migration) =
-        (json!({"release": completed, "release-2": completed}), json!({"before_update": true}));
-    let expected = json!({
-        "web": {"build": ".", "environment": {"A": "$$1"}, "depends_on": both, "ports": ["8080:80"]},
-        "release": {"build": ".", "command": ["node", "seed.js"], "x-skep": migration},
-        "release-2": {"build": ".", "command": ["node", "migrate.js"], "x-skep": migration, "depends_on": {"release": completed}},
-        "worker": {"build": ".", "command": ["node", "jobs.js", "$$2"], "depends_on": both},
-    });
-    assert_eq!(compose(project(&format!("{NODE}|{procfile}")).path())["services"], expected);
+fn the_text_of_a_line_is_not_interpolated() {
+    let files = format!("{NODE}|Procfile>web: A='$1' node api.js\nworker: node jobs.js '$2'");
+    let services = adapted(project(&files).path(), "", &mut Report::default()).unwrap().0.services;
+    assert_eq!(services["web"].environment["A"].as_deref(), Some("$1"));
+    assert_eq!(services["worker"].command, ["node", "jobs.js", "$2"]);
 }
 
 #[test]
@@ -278,11 +269,8 @@ fn what_a_compose_file_leaves_out_is_named() {
     else {
         panic!("{report:?}");
     };
-    assert_eq!(app.scripts["Procfile:worker"], ["jobs.js"]);
+    assert_eq!(app.scripts["Procfile:0"], ["jobs.js"]);
     let starts =
         Vec::from_iter(report.messages().iter().filter_map(|it| it.split([',', ';']).next()));
-    assert_eq!(
-        starts,
-        ["Warning: Procfile:2: `worker` does not run", "Warning: Procfile:1: `A` is not set"]
-    );
+    assert_eq!(starts, ["Warning: Procfile:2: `worker` does not run"]);
 }

@@ -312,5 +312,5 @@ fn an_installation_keeps_only_the_manifests_of_its_mount() {
         ["package.json", "yarn.lock", "dump.sql", ".env"].map(has),
         [true, true, false, false]
     );
-    assert_eq!(launch.env_file, None);
+    assert_eq!(launch.secrets, []);
 }

@@ -49,17 +49,6 @@ fn a_tool_before_the_server_is_run_by_the_build_or_named() {
 }
 
 #[test]
-fn an_env_template_is_a_secret_only_if_the_app_loads_it() {
-    for (source, target) in [
-        ("process.loadEnvFile('.env.example')", json!("/app/.env.example")),
-        ("console.log('copy .env.example')", json!(null)),
-    ] {
-        let project = project(&format!("package.json>{{}}|.env.example>A=1|app.js>{source}"));
-        assert_eq!(compose(project.path())["services"]["web"]["secrets"][0]["target"], target);
-    }
-}
-
-#[test]
 fn the_names_of_an_env_template_have_no_part_of_a_value() {
     let text = "# OLD=1\nexport A=2\nKEY=\"first\nc2VjcmV0==\n\"\nB = '3'\n";
     assert_eq!(env_templates::only_names(text), "A=\nKEY=\nB=\n");

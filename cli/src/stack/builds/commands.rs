@@ -9,6 +9,11 @@ use skep_compose::Build;
 use crate::out;
 use crate::stack::files::Found;
 
+/// Without a compose file, no list of obstacles has the steps that need to be accepted.
+pub(in crate::stack) fn refusal(found: &Found) -> Option<skep_api::Error> {
+    found.unaccepted.first().filter(|_| found.is_generated).map(|it| it.error.clone())
+}
+
 /// Adapts each service that runs a built image, once. A service whose build cannot be planned stays as
 /// it is, because that build reports the reason.
 pub(in crate::stack) fn adapt(found: &mut Found, stack: &str) {
@@ -43,7 +48,7 @@ pub(in crate::stack) fn adapt(found: &mut Found, stack: &str) {
                     earlier::record(&LocalDisk, &context, own, is_followed);
                 }
                 if let Some(launch) = launch {
-                    apply(&mut found.loaded.project, stack, name, &context, launch);
+                    apply(&mut found.loaded.project, stack, &invocation, &context, launch);
                 }
             }
             Err(error) if error.acceptance.is_some() => {

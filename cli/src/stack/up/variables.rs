@@ -1,45 +1,41 @@
-//! Gives a server without a compose file the exported variables that it would get from `cargo run` or `go run`.
+//! Gives a server without a compose file the exported variables that it would get on this machine.
 
-use std::collections::BTreeSet;
 use std::path::Path;
-
-use skep_build::stack::withheld::in_task;
 
 use crate::error::CliResult;
 use crate::out;
 use crate::stack::files::Found;
 
-/// Passes on those that the code names. The values of an override file and of Cargo's `[env]` stay.
+/// Passes on those that the code names. The values of an override file stay.
 pub(super) fn inherit(found: &mut Found) -> CliResult<()> {
     if !found.is_generated {
         return Ok(());
     }
-    let all = BTreeSet::from_iter(std::env::vars_os().filter_map(|it| it.0.into_string().ok()));
-    let names = skep_build::named_variables(Path::new(&found.dir), Vec::from_iter(all))
+    let exported = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok())))
+        .collect();
+    let all = skep_build::inherited_variables(Path::new(&found.dir), &exported)
         .map_err(skep_api::Error::from)?;
-    let built =
-        found.loaded.project.services.iter_mut().filter(|it| !it.1.build.context.is_empty());
-    for (service_name, service) in built {
+    let services = found.loaded.project.services.iter_mut();
+    for (service_name, service) in services.filter(|it| !it.1.build.context.is_empty()) {
         let mut passed = Vec::new();
-        for name in &names {
-            let value = std::env::var(name).ok().and_then(|it| in_task(&it, &found.dir));
-            if value.is_none() {
+        for it in &all {
+            let (label, own) =
+                (format!("{} {}", it.source, it.name), service.environment.get(&it.name));
+            if it.value.is_none() {
                 out::note(&format!(
-                    "Ignoring the shell's {name}: a service's variable is UTF-8 without `{{{{`; put it in .env"
+                    "Ignoring {label}: a service's variable is UTF-8 without `{{{{`; put it in .env"
                 ));
-                continue;
-            }
-            if *service.environment.entry(name.clone()).or_insert_with(|| value.clone()) == value {
-                passed.push(name.as_str());
+            } else if own.is_some_and(|own| *own != it.value && *own != it.replaces) {
+                out::note(&format!("Ignoring {label}: the project sets it for {service_name}"));
             } else {
-                out::note(&format!(
-                    "Ignoring the shell's {name}: the project sets it for {service_name}"
-                ));
+                service.environment.insert(it.name.clone(), it.value.clone());
+                passed.push(label);
             }
         }
         if !passed.is_empty() {
             let list = passed.join(", ");
-            out::note(&format!("Giving {service_name} the shell's {list}, which its code names"));
+            out::note(&format!("Giving {service_name} {list}, which the project names"));
         }
     }
     Ok(())

@@ -5,28 +5,29 @@
 //! | the last, if it is an HTTP server | the image's entry point; the service has no command |
 //! | any other last one | the service's command |
 //! | an earlier one | a migration or a step in each task; see `steps` |
-//! | one that a task cannot run | an unknown item; an error if it is the last of a service without ports |
+//! | one beside the main one | without a compose file, a service of its own |
+//! | one that a task cannot run | an unknown item, which without a Dockerfile stops the build; an error if it is the last of a service without ports |
 
+mod mains;
+mod secrets;
 mod steps;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use skep_api::OrderBy;
-
-use self::steps::{Program, Script};
+use self::steps::{NOT_RUN, Script};
 use super::files::{self, Context};
 use super::member::STANDALONE;
-use super::{Base, HOME, Layout, native, packages, supervisor};
+use super::{Base, HOME, Layout, assumed, for_tools, native, packages};
 use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::facts::Facts;
-use crate::formats::script::Word;
-use crate::plan::follow::{self, Command, Members, Reading, Scripts, Usage, World, is_among};
+use crate::formats::script::{Variables, Word};
+use crate::plan::follow::{self, Command, Members, World, is_among};
 use crate::plan::kind::{self, App, Kind};
 use crate::plan::launch::{Server, Step, option};
-use crate::plan::project::{self, Project};
+use crate::plan::project::{self, Project, RELEASE};
 use crate::plan::python::{self, Entry};
-use crate::plan::{Request, processes, python_command, sqlite};
+use crate::plan::{Request, framework, javascript, processes, python_command, sqlite, tools};
 
 /// The first words of a command that an interpreter cannot run as it is.
 const INDIRECT: &str = "sh bash ash dash npm yarn pnpm nodemon poetry pipenv uv";
@@ -34,6 +35,8 @@ const INDIRECT: &str = "sh bash ash dash npm yarn pnpm nodemon poetry pipenv uv"
 /// With these, a Python program listens on a socket of its own.
 const OWN_SERVERS: [&str; 4] = ["run_app(", "TCPSite(", "tornado", "serve_forever("];
 const MODE: &str = "NODE_ENV";
+/// An assumed command is written for a host that sets this variable.
+const PORT: (&str, &str) = ("PORT", "80");
 
 /// How a compose file starts a service.
 #[derive(Clone, Debug, Default)]
@@ -68,10 +71,14 @@ pub struct Launch {
     pub variables: BTreeMap<String, String>,
     /// The commands that run before it, in order.
     pub migrations: Vec<Launch>,
+    /// The programs that run beside it, each as a service of its own.
+    pub companions: Vec<Launch>,
+    /// A Procfile's line has nothing that a task can run.
+    pub is_dropped: bool,
     /// The directory that needs a volume, for the SQLite files that the migrations write.
     pub shared: Option<&'static str>,
-    /// The `.env` that the Dockerfile copies, which becomes a secret: its path in the context, and in a task.
-    pub env_file: Option<(String, String)>,
+    /// The files such as `.env` that become secrets: each one's path in the context, and in a task.
+    pub secrets: Vec<(String, String)>,
     pub has_dockerfile: bool,
 }
 
@@ -79,6 +86,15 @@ pub struct Launch {
 #[derive(Default)]
 pub(crate) struct Start {
     pub(crate) launch: Launch,
+    /// No Dockerfile's stage is copied for the build.
+    pub(crate) is_in_place: bool,
+    pub(in crate::plan) has_command: bool,
+    /// It is the service `web` of a generated compose file, and has no program of its own.
+    pub(in crate::plan) must_serve: bool,
+    /// The variables of the steps that the build takes over.
+    pub(crate) moved: Variables,
+    /// The script `build` is among those steps.
+    pub(crate) moves_script: bool,
     /// The commands of the entry script that run in each task.
     steps: Vec<Vec<String>>,
     /// The Dockerfile installs the project's `devDependencies`.
@@ -97,17 +113,38 @@ pub(crate) struct Start {
 }
 
 impl Start {
+    /// Gives the steps that the build takes over these variables, except those for a container's tools.
+    fn take_variables(&mut self, variables: &Variables) {
+        let all = for_tools(variables).into_iter().filter(|it| !it.0.starts_with("SKEP_"));
+        self.moved.extend(all.filter_map(|(name, value)| Some((name, value?))));
+    }
+
     /// The file and arguments of each migration and step, for a JavaScript app's image.
     pub(in crate::plan) fn scripts(&self) -> impl Iterator<Item = (String, Vec<String>)> {
-        let all = self.launch.migrations.iter().map(|it| &it.command).chain(&self.steps);
+        let all = self.launch.migrations.iter().chain(&self.launch.companions);
+        let all = all.map(|it| &it.command).chain(&self.steps);
         all.enumerate().map(|(index, it)| (format!("Dockerfile:{index}"), it[1..].to_vec()))
     }
 }
 
 impl Invocation {
     /// Whether its volume has databases under the paths of a project without a Dockerfile.
-    pub(crate) fn keeps_sqlite(&self) -> bool {
-        self.variables.contains_key(sqlite::VARIABLE)
+    pub(crate) fn keeps_sqlite(&self, facts: &Facts) -> bool {
+        self.variables.contains_key(sqlite::VARIABLE) && !sqlite::is_of_javascript(facts)
+    }
+
+    pub(super) fn has_command(&self) -> bool {
+        !(self.command.is_empty() && self.entrypoint.is_empty())
+    }
+
+    /// Whether it stands for a Procfile's line other than `web`.
+    fn is_line(&self) -> bool {
+        self.is_generated && !self.is_reached
+    }
+
+    /// Whether each of its commands is a migration.
+    pub(crate) fn is_release(&self) -> bool {
+        self.is_generated && self.name == RELEASE
     }
 
     /// Whether its command needs to be followed even without a Dockerfile.
@@ -116,21 +153,10 @@ impl Invocation {
         let program = words.first().and_then(|it| it.rsplit('/').next()).unwrap_or_default();
         let is_job = program == "npm" && !self.is_reached && !words.contains(&"start");
         (is_among(INDIRECT, program) && !is_job)
+            || (self.is_line() && program == "node")
             || program.ends_with(".sh")
             || words.iter().take(3).any(|it| python_command::is_server(it) || *it == "runserver")
     }
-}
-
-/// The layout of an interpreted app without a Dockerfile.
-pub(crate) fn plain_layout(context: &Context<'_>, facts: &Facts) -> Option<Layout> {
-    let base = match kind::decide(&Project::new(facts, Request::default()), &mut Report::default())
-    {
-        Ok(Some((Kind::App(App::Python(_)), _))) => Base::Python,
-        Ok(Some((Kind::App(App::JavaScript(_)) | Kind::Site(_), _)) | None) => Base::Node,
-        _ => return None,
-    };
-    let files = files::moved(&context.files, Path::new("/"), Path::new(HOME));
-    Some(Layout { files, ..Layout::plain(base) })
 }
 
 struct Planner<'a> {
@@ -138,6 +164,8 @@ struct Planner<'a> {
     /// Those of the layout's root.
     facts: &'a Facts,
     service: &'a Invocation,
+    /// The project itself states the command, and no Dockerfile or compose file.
+    is_assumed: bool,
 }
 
 pub(crate) fn decide(
@@ -147,11 +175,15 @@ pub(crate) fn decide(
     service: &Invocation,
     report: &mut Report,
 ) -> Result<Start> {
-    let (stage, planner) = (&layout.stage, Planner { layout, facts, service });
-    let ((words, origin), mut start) = (stage.words(context, service), Start::default());
-    start.launch.has_dockerfile = layout.origin != Origin::Default;
-    start.script = (layout.origin != Origin::Default)
-        .then(|| layout.script.iter().map(|it| it.name.as_str()).collect());
+    let (stage, is_in_place) = (&layout.stage, layout.origin == Origin::Default);
+    let is_assumed = (is_in_place || context.name == assumed::NAME)
+        && (service.is_generated || !service.has_command());
+    let planner = Planner { layout, facts, service, is_assumed };
+    let (words, origin) = stage.words(context, service);
+    let mut start = Start { is_in_place, has_command: !words.is_empty(), ..Start::default() };
+    start.launch.has_dockerfile = !is_in_place;
+    start.script =
+        (!is_in_place).then(|| layout.script.iter().map(|it| it.name.as_str()).collect());
     let mut environment = stage.environment.clone();
     environment.extend(service.variables.clone());
     if start.script.is_some()
@@ -163,13 +195,19 @@ pub(crate) fn decide(
         report.warn(&origin, text);
         environment.insert(MODE.to_owned(), "development".to_owned());
     }
-    start.has_development = packages::has_development(&stage.files, &layout.root);
+    // A framework's bundler has copied what its server needs of them.
+    start.has_development = packages::has_development(&stage.files, &layout.root)
+        || (is_in_place && framework::find(facts).is_none());
+    let mut known = environment.clone();
+    if is_assumed {
+        known.entry(PORT.0.to_owned()).or_insert_with(|| PORT.1.to_owned());
+    }
     let scripts = |path: &Path| planner.script_at(context, path);
     let members = context.members(&layout.files);
     let has_members = layout.base == Base::Node && start.launch.has_dockerfile;
     let world = World {
         directory: &files::absolute(&stage.directory, &service.directory),
-        environment: Some(&environment),
+        environment: Some(&known),
         scripts: &scripts,
         package: (layout.base == Base::Node).then_some((facts, &layout.root)),
         members: has_members.then_some(&members as Members<'_>),
@@ -187,12 +225,19 @@ pub(crate) fn decide(
         let script = planner.split((words, &origin), reading, &start.launch, &scripts, report);
         planner.interpreted(script, origin, &mut start, report)?;
         if start.app.is_some() || planner.usual_app().is_some() {
-            start.launch.env_file = planner.env_file(context, report);
+            planner.add_secrets(context, &mut start, report);
+        }
+        start.must_serve = is_in_place && service.is_generated && service.is_reached;
+        start.must_serve &= start.launch.command.is_empty();
+        if service.is_line() || (is_in_place && !layout.target.1.is_empty()) {
+            // The image is that of all lines, or of the target.
+            start.app = None;
+            start.line.take_if(|_| service.is_line());
         }
         return Ok(start);
     }
     if layout.base == Base::Compiled {
-        start.launch.env_file = planner.env_file(context, report);
+        planner.add_secrets(context, &mut start, report);
     }
     let (go, arguments) = super::go::started(layout, &reading.commands).unzip();
     let started = reading.commands.last().map(|it| it.step.program());
@@ -225,58 +270,6 @@ impl Planner<'_> {
         let is_hidden =
             mounts.iter().any(|it| path.starts_with(it) && !self.layout.root.starts_with(it));
         context.text(&self.layout.files, path).filter(|_| !is_hidden)
-    }
-
-    /// Finds the main program: a server, or else the last program that the script starts for its own sake.
-    fn split(
-        &self,
-        (words, origin): (Vec<String>, &Origin),
-        reading: Reading,
-        launch: &Launch,
-        scripts: Scripts<'_>,
-        report: &mut Report,
-    ) -> Script {
-        let commands = reading.commands.into_iter().filter(|it| !it.step.is_afterwards);
-        let mut all = Vec::from_iter(commands.map(|mut command| {
-            let mut pattern =
-                Vec::from_iter(command.step.words.iter().map_while(Word::known).map(str::to_owned));
-            pattern.iter_mut().take(1).for_each(|it| command.step.program().clone_into(it));
-            supervisor::remove(&mut command, &launch.variables, scripts, report);
-            Program { command: self.in_project(command), pattern }
-        }));
-        let is_python = |it: &Program| {
-            python_command::is_server(it.command.step.program()) || it.command.step.has("runserver")
-        };
-        // A server never returns, so a script does not reach what follows it.
-        let first = all.iter().position(|it| is_python(it) && it.command.is_certain);
-        all.truncate(first.map_or(usize::MAX, |at| at + 1));
-        let is_server = |it: &Program| {
-            let app = project::of_command(self.facts, &line_of(&it.command.step)).map(|it| it.app);
-            is_python(it)
-                || matches!(app, Ok(App::JavaScript(file)) if self.facts.is_server_source(&file))
-        };
-        // One that precedes another server on every path is a step.
-        let last = all.iter().rposition(is_server).filter(|_| reading.doubt.is_some());
-        let last = last.map(|at| all.remove(at));
-        let is_other = |it: &mut Program| last.is_some() && !it.command.is_certain && is_server(it);
-        let mut mains = Vec::from_iter(all.extract_if(.., is_other));
-        mains.extend(last);
-        mains.reverse();
-        mains.order_by_key(|it| it.command.step.has("runserver"));
-        let is_own = |it: &Program| {
-            let Command { step, usage, is_repeated, .. } = &it.command;
-            let is_auxiliary = step.program() == "tsc"
-                || step.only_waits()
-                || (*is_repeated && step.program() == "sleep");
-            !is_auxiliary && !matches!(usage, Usage::Examined | Usage::Awaited)
-        };
-        if let Some(at) = all.iter().rposition(is_own).filter(|_| mains.is_empty()) {
-            mains.push(all.remove(at));
-        }
-        let is_empty = mains.is_empty() && !words.is_empty() && self.service.is_reached;
-        let lack = || (origin.clone(), "its lack of a server".to_owned());
-        let doubt = reading.doubt.or(is_empty.then(lack));
-        Script { words, doubt, wrapper: reading.wrapper, earlier: all, mains }
     }
 
     /// Replaces the image's paths with the project's.
@@ -330,8 +323,6 @@ impl Planner<'_> {
         start: &mut Start,
         report: &mut Report,
     ) -> Result<()> {
-        // An earlier step may be the build.
-        start.script.take_if(|name| name.is_empty() && !script.earlier.is_empty());
         let (inherited, mut app) = (start.launch.variables.clone(), None);
         let main = script.mains.first().map(|it| &it.command);
         if let Some(main) = main {
@@ -340,6 +331,13 @@ impl Planner<'_> {
         }
         let app = app.or_else(|| self.usual_app());
         let is_certain = self.prepare(app.as_ref(), &script, &inherited, start, report);
+        if self.is_assumed && self.layout.base == Base::Python {
+            start.take_variables(&start.launch.variables.clone());
+        }
+        if self.service.is_release() {
+            self.end_release(main.filter(|_| is_certain), &inherited, &mut start.launch);
+        }
+        start.launch.is_dropped |= self.service.is_line() && start.launch.command.is_empty();
         // A job may do harm without its guard, unlike a program that keeps running.
         let (name, command) = (&self.service.name, start.launch.command.join(" "));
         let mut words = processes::WORKER_WORDS.iter().chain(&["celery"]);
@@ -376,13 +374,21 @@ impl Planner<'_> {
         start.launch.variables.extend(
             server.as_ref().map_or_else(|_| step.split_variables().0, |it| it.variables.clone()),
         );
-        let is_own = !self.service.command.is_empty() || !self.service.entrypoint.is_empty();
+        let (is_own, is_line) = (self.service.has_command(), self.service.is_line());
         let mut plain = step.clone();
         plain.words.retain(|it| !(has_doubt && it.is_expanded && step.words[0] != *it));
         let is_job = is_repeated && !self.service.is_reached;
-        match (server, self.command(&plain, &step.directory)) {
+        let root = match self.usual_app().filter(|_| is_line) {
+            Some(App::Python(entry)) => entry.root,
+            _ => step.directory.clone(),
+        };
+        match (server, self.command(&plain, &root)) {
+            (_, Err(reason)) if is_line => {
+                let text = format!("`{}` does not run: {reason}", self.service.name);
+                report.unknown(&origin, text, tools::advice(&step).unwrap_or(NOT_RUN).required());
+            }
             (Ok(server), command)
-                if command.is_err() || (!is_job && self.serves(&server, is_own)) =>
+                if command.is_err() || (!is_job && !is_line && self.serves(&server, is_own)) =>
             {
                 start.line = Some((line, origin.clone()));
             }
@@ -390,9 +396,7 @@ impl Planner<'_> {
                 report.choose("command", step.shown(), &origin);
                 start.launch.command = command;
                 match self.layout.base {
-                    Base::Python => {
-                        app = Some(App::Python(Entry::new(None, step.directory.clone())))
-                    }
+                    Base::Python => app = Some(App::Python(Entry::new(None, root))),
                     _ => start.line = Some((line, origin.clone())),
                 }
             }
@@ -445,33 +449,13 @@ impl Planner<'_> {
             || ((is_tool || is_worker) && !facts.package.builds_site())
     }
 
-    fn env_file(&self, context: &Context<'_>, report: &mut Report) -> Option<(String, String)> {
-        let Layout { stage, root, home, .. } = self.layout;
-        let read = |file| Some((file, context.text(&stage.files, &root.join(file))?));
-        let (file, (name, text)) = read(".env").or_else(|| read(files::VIPER_ENV))?;
-        let home =
-            if self.layout.base == Base::Compiled { root.as_path() } else { Path::new(home) };
-        let target = home.join(file).display().to_string();
-        let is_hidden = self.service.mounts.iter().any(|it| Path::new(&target).starts_with(it));
-        if text.trim().is_empty() || is_hidden {
-            return None;
-        } else if self.service.name.is_empty() || name.starts_with('/') {
-            let text = "no image has an env file; pass it to the service as a secret";
-            report.warn(&Origin::file(name), text);
-            return None;
-        }
-        report.note(format!(
-            "{name} stays out of the image; the service gets it as a secret at {target}"
-        ));
-        Some((name, target))
-    }
-
     fn usual_app(&self) -> Option<App> {
-        if self.layout.base == Base::Python {
+        if self.layout.base == Base::Python && !self.service.is_line() {
             return Some(App::Python(python::detect(self.facts, None).ok()??.0));
         }
         let project = Project::new(self.facts, Request::default());
         match kind::decide(&project, &mut Report::default()).ok()?? {
+            (Kind::App(app), _) if self.service.is_line() => Some(app),
             (Kind::App(app @ App::JavaScript(_)), _) => Some(app),
             _ => None,
         }
@@ -504,7 +488,7 @@ impl Planner<'_> {
                 }
                 let is_script = entry.launcher.first().is_some_and(|it| it != "python")
                     || entry.launcher.contains(&"-m".to_owned());
-                return is_reached || (server.skipped.is_empty() && !(is_own && is_script));
+                return is_reached || (server.skipped.is_none() && !(is_own && is_script));
             }
             App::JavaScript(file) => file,
         };
@@ -534,7 +518,7 @@ impl Planner<'_> {
         }
         let (mut words, _) = match self.layout.base {
             Base::Python => python_command::command(self.facts, root, step)?,
-            _ => processes::javascript_command(self.facts, step)?,
+            _ => javascript::command(self.facts, step)?,
         };
         relocate(&mut words, &self.layout.home);
         Ok(words)

@@ -9,17 +9,17 @@
 
 use std::path::Path;
 
-use skep_api::variables::{SKEP_CREATE_DIRECTORIES, SKEP_ENTRY_SCRIPT};
+use skep_api::variables::{SKEP_COMPANION, SKEP_CREATE_DIRECTORIES, SKEP_ENTRY_SCRIPT};
 use skep_api::{CollectMap, EntryScript};
 
-use super::{Invocation, Launch, Planner, Start};
+use super::{Invocation, Launch, PORT, Planner, Start};
 use crate::diagnostics::{Effect, Origin, Report};
 use crate::formats::script::Variables;
 use crate::plan::dockerfile::{Base, files};
 use crate::plan::follow::{self, Command, Usage, is_among};
 use crate::plan::kind::App;
 use crate::plan::launch::{self, Step};
-use crate::plan::{processes, python_command, sqlite, tools};
+use crate::plan::{javascript, python, python_command, sqlite, tools, translations};
 
 /// The shell's utilities and builtins.
 const OFFERED: &str = ": awk base64 basename cat chmod chown cmp command cp curl cut date dirname echo egrep \
@@ -30,7 +30,7 @@ const OFFERED: &str = ": awk base64 basename cat chmod chown cmp command cp curl
 const IDLE: &str = "chgrp chmod chown ulimit";
 /// With one of these in a word, a step works on a database, and need not run in each task.
 const ONCE: &str = "migrat upgrade seed loaddata fixture superuser reset";
-const NOT_RUN: Effect = Effect::new(
+pub(super) const NOT_RUN: Effect = Effect::new(
     "the app starts without that step",
     "if it needs the step, run it elsewhere, or with `skep service run` if it is Python or JavaScript",
 );
@@ -41,6 +41,11 @@ const NO_SCRIPT: Effect = Effect::new(
 const GUESSED: Effect = Effect::new(
     "it runs once for each update, in a task whose own files the server does not get",
     "if it writes files for the server, mount a named volume at their directory",
+);
+
+const APART: Effect = Effect::new(
+    "the programs share only volumes, and reach each other by their services' names instead of localhost",
+    "if they need more, start them in one program",
 );
 
 /// A command in the project's terms.
@@ -62,6 +67,8 @@ enum Ability {
     Idle,
     /// It can be a task's command.
     Command(Vec<String>),
+    /// It can be the command of a service beside this one.
+    Beside(Vec<String>),
     InShell,
     /// With the reason.
     Missing(String),
@@ -92,12 +99,13 @@ fn is_guard(Command { step, usage, .. }: &Command) -> bool {
 
 impl Planner<'_> {
     fn ability(&self, app: Option<&App>, Program { command, pattern }: &Program) -> Ability {
-        let Command { step, usage, is_certain, is_background, .. } = command;
+        let Command { step, usage, is_certain, is_background, is_beside, .. } = command;
         let (program, words) = (step.program(), step.texts());
         let root = if let Some(App::Python(entry)) = app { entry.root.as_str() } else { "" };
         let is_python = self.layout.base == Base::Python;
         let is_idle = is_among(IDLE, program) || step.only_waits() || step.activates();
-        let generator = tools::generator(self.facts, step).filter(|_| *is_certain && !is_python);
+        let generator = tools::generator(self.facts, step)
+            .filter(|_| (*is_certain || *is_beside) && !is_python);
         if self.is_built(app, step) {
             return Ability::Built;
         } else if let Some(generator) = generator {
@@ -108,6 +116,8 @@ impl Planner<'_> {
             || (program, *usage) == ("ls", Usage::Ignored)
         {
             return Ability::Idle;
+        } else if *is_beside && self.service.is_generated {
+            return self.command(step, root).map_or_else(Ability::Missing, Ability::Beside);
         } else if *is_background {
             return Ability::Missing("a task has no background jobs".to_owned());
         } else if step.has("flush") {
@@ -150,12 +160,33 @@ impl Planner<'_> {
     }
 
     fn is_built(&self, app: Option<&App>, step: &Step) -> bool {
-        let (words, facts) = (step.texts(), self.facts);
-        app.is_some_and(|it| {
-            processes::is_done_by_build(facts, it, step) && !self.fills_volume(step)
-        }) || matches!(words[..], ["npm" | "yarn" | "pnpm", "install" | "ci" | "i", ..] | ["yarn"]
+        let words = step.texts();
+        self.is_done_by_build(app, step)
+            || matches!(words[..], ["npm" | "yarn" | "pnpm", "install" | "ci" | "i", ..] | ["yarn"]
                 if words.iter().skip(2).all(|it| it.starts_with('-')))
-            || launch::is_built(facts, step)
+            || launch::has_no_effect(step)
+            || (launch::is_built(self.facts, step) && !self.writes_settings(app, step))
+    }
+
+    /// Whether Skep's build of a Python app has such a step.
+    pub(super) fn is_done_by_build(&self, app: Option<&App>, step: &Step) -> bool {
+        let Some(App::Python(entry)) = app.filter(|_| !self.fills_volume(step)) else {
+            return false;
+        };
+        translations::are_compiled_by(step)
+            || (step.has("collectstatic") && python::has_static_root(self.facts, &entry.root))
+    }
+
+    /// Whether it is a script that reads variables, and needs no tool. In a task, it puts no password into the image.
+    fn writes_settings(&self, app: Option<&App>, step: &Step) -> bool {
+        let Some(App::JavaScript(entry)) = app else { return false };
+        let file = javascript::program(self.facts, step).and_then(Result::ok).map(|it| it.file);
+        let text = file.and_then(|it| self.facts.text(it)).unwrap_or_default().replace('\'', "\"");
+        let mut tools = self.facts.package.build_dependencies().map(|it| it.0);
+        text.contains("process.env")
+            && !javascript::is_output(self.facts, entry)
+            && !text.contains("child_process")
+            && !tools.any(|name| text.contains(&format!("\"{name}")))
     }
 
     fn fills_volume(&self, step: &Step) -> bool {
@@ -177,15 +208,17 @@ impl Planner<'_> {
         let text = step.texts().join(" ").to_lowercase();
         let is_named = ONCE.split(' ').any(|it| text.contains(it))
             || text.split(|it: char| !it.is_ascii_alphabetic()).any(|it| it.ends_with("db"));
-        // Only Python's interpreter moves a database to a volume.
-        let is_lost =
-            self.layout.base == Base::Node && has_file && !variables.values().any(is_mounted);
-        (is_named && !is_lost) || self.fills_volume(step)
+        // Only a Python app gets a volume for its migrations.
+        let is_moved =
+            variables.contains_key(sqlite::VARIABLE) || variables.values().any(is_mounted);
+        let is_lost = self.layout.base == Base::Node && has_file && !is_moved;
+        (is_named && !is_lost) || self.fills_volume(step) || self.service.is_release()
     }
 
     /// Whether Skep knows what a migration's command does, and not only its name.
     fn is_known(&self, step: &Step, words: &[String]) -> bool {
         python_command::is_migration(step)
+            || self.service.is_release()
             || step.has("makemigrations")
             || self.fills_volume(step)
             || words.iter().any(|it| tools::package_of(self.facts, it).is_some())
@@ -240,9 +273,9 @@ impl Planner<'_> {
         report: &mut Report,
     ) -> bool {
         let all = Vec::from_iter(script.earlier.iter().map(|it| self.ability(app, it)));
-        let (mut first, launch) = (app.and(self.start_of_shell(script, &all)), &mut start.launch);
+        let mut first = app.and(self.start_of_shell(script, &all));
         if let Some((origin, text)) =
-            first.and(self.obstacle(script, &all, !launch.command.is_empty()))
+            first.and(self.obstacle(script, &all, !start.launch.command.is_empty()))
         {
             report.unknown(&origin, text, NO_SCRIPT);
             first = None;
@@ -265,41 +298,109 @@ impl Planner<'_> {
                         report.list(origin, format!("`{shown}` is taken for a migration"), GUESSED);
                     }
                     report.choose("migration", shown, origin);
-                    self.add_migration(command, words.clone(), inherited, &mut launch.migrations);
+                    self.add_migration(
+                        command,
+                        words.clone(),
+                        inherited,
+                        &mut start.launch.migrations,
+                    );
                 }
                 Ability::Idle if is_among("pg_isready ls", step.program()) || step.has("-z") => {
                     continue;
                 }
-                Ability::Built | Ability::Idle => report.choose("replaced by Skep", shown, origin),
-                Ability::Generator(generator) => {
-                    report.choose("run by the build", shown, origin);
-                    start.generators.push(generator.clone());
-                }
-                Ability::Directories(paths) => {
-                    let all = launch.variables.entry(SKEP_CREATE_DIRECTORIES.into()).or_default();
-                    *all = format!("{all}:{}", paths.join(":")).trim_start_matches(':').to_owned();
-                }
-                ability => {
+                ability @ (Ability::Command(_) | Ability::InShell | Ability::Missing(_)) => {
                     guard = guard.or((*is_certain && is_guard(command)).then_some(command.usage));
-                    let text = match ability {
-                        Ability::Missing(reason) => format!("`{shown}` does not run: {reason}"),
-                        _ => format!("`{shown}` does not run"),
-                    };
-                    report.unknown(origin, text, tools::advice(step).unwrap_or(NOT_RUN));
+                    self.list(command, ability, report);
                 }
+                ability => self.replace(command, ability, inherited, start, report),
             }
             skipped.push(pattern.clone());
         }
         let has_commands = all.iter().any(|it| matches!(it, Ability::Command(_)));
-        if self.layout.base == Base::Python && has_commands && has_service {
-            sqlite::share(self.facts, launch);
+        let has_volume = self.is_assumed && self.service.is_generated;
+        if self.layout.base == Base::Python && has_commands && has_service && !has_volume {
+            sqlite::share(self.facts, &mut start.launch);
         }
         let main = script.mains.first().map(|it| &it.command);
         if let Some((first, app)) = first.zip(app) {
-            self.declare(app, script, (skipped, inherited), launch);
+            self.declare(app, script, (skipped, inherited), &mut start.launch);
             self.announce(script, first, report);
         }
         first.is_some() || main.is_none_or(|it| it.is_certain && guard.is_none())
+    }
+
+    /// Names a step that does not run.
+    fn list(&self, command: &Command, ability: &Ability, report: &mut Report) {
+        let (Command { step, origin, .. }, shown) = (command, command.step.shown());
+        let text = match ability {
+            Ability::Missing(reason) => format!("`{shown}` does not run: {reason}"),
+            _ => format!("`{shown}` does not run"),
+        };
+        // The user's own compose file may have a service for it.
+        let stops = self.is_assumed && (self.service.is_generated || !command.is_background);
+        let effect = tools::advice(step).unwrap_or(NOT_RUN);
+        report.unknown(origin, text, if stops { effect.required() } else { effect });
+    }
+
+    /// Has the build, the interpreter or another service do a step's work.
+    fn replace(
+        &self,
+        Command { step, origin, .. }: &Command,
+        ability: &Ability,
+        inherited: &Variables,
+        start: &mut Start,
+        report: &mut Report,
+    ) {
+        let mut variables = inherited.clone();
+        variables.extend(step.split_variables().0);
+        match ability {
+            Ability::Generator(generator) => {
+                report.choose("run by the build", step.shown(), origin);
+                start.generators.push(generator.clone());
+                start.take_variables(&variables);
+            }
+            Ability::Directories(paths) => {
+                let all = start.launch.variables.entry(SKEP_CREATE_DIRECTORIES.into()).or_default();
+                *all = format!("{all}:{}", paths.join(":")).trim_start_matches(':').to_owned();
+            }
+            Ability::Beside(command) => {
+                report.list(
+                    origin,
+                    format!("`{}` runs as a service of its own", step.shown()),
+                    APART,
+                );
+                variables.insert(SKEP_COMPANION.to_owned(), "1".to_owned());
+                let command = command.clone();
+                start.launch.companions.push(Launch { command, variables, ..Launch::default() });
+            }
+            _ => {
+                report.choose("replaced by Skep", step.shown(), origin);
+                let is_script = launch::is_built(self.facts, step);
+                start.script.take_if(|name| name.is_empty() && is_script);
+                start.moves_script |= is_script && !launch::has_no_effect(step);
+                if start.moves_script || step.has("collectstatic") {
+                    start.take_variables(&variables);
+                }
+            }
+        }
+    }
+
+    /// Adds the `main` program of a Procfile's `release` to the migrations before it. Without one, none runs.
+    pub(super) fn end_release(
+        &self,
+        main: Option<&Command>,
+        inherited: &Variables,
+        launch: &mut Launch,
+    ) {
+        let command = std::mem::take(&mut launch.command);
+        match main.filter(|_| !command.is_empty()) {
+            Some(main) if !launch.variables.contains_key(SKEP_ENTRY_SCRIPT) => {
+                self.add_migration(main, command, inherited, &mut launch.migrations);
+                launch.command = launch.migrations.pop().unwrap_or_default().command;
+            }
+            Some(_) => launch.command = command,
+            None => {}
+        }
     }
 
     /// `first` is the number of programs before those in the shell.
@@ -326,6 +427,9 @@ impl Planner<'_> {
         for (name, _) in own.filter(|it| !it.0.starts_with("SKEP_")) {
             launch.variables.remove(name);
             launch.variables.extend(inherited.get(name).map(|it| (name.clone(), it.clone())));
+        }
+        if self.is_assumed {
+            launch.variables.entry(PORT.0.to_owned()).or_insert_with(|| PORT.1.to_owned());
         }
         let (layout, mut entry) = (self.layout, EntryScript::default());
         let moved = |word: &String| match files::is_file(&layout.files, Path::new(word)) {

@@ -1,0 +1,72 @@
+//! The project's files that no image has, and that its service gets as secrets.
+
+use std::path::Path;
+
+use super::{Planner, Start};
+use crate::diagnostics::{Origin, Report};
+use crate::plan::dockerfile::Base;
+use crate::plan::dockerfile::files::{Context, VIPER_ENV};
+use crate::plan::env_templates::only_names;
+use crate::plan::stack::withheld;
+
+const ENV_FILE: &str = ".env";
+
+impl Planner<'_> {
+    pub(super) fn add_secrets(
+        &self,
+        context: &Context<'_>,
+        start: &mut Start,
+        report: &mut Report,
+    ) {
+        let (layout, service) = (self.layout, self.service);
+        let home =
+            if layout.base == Base::Compiled { &layout.root } else { Path::new(&layout.home) };
+        let copied = |file: &str| context.text(&layout.stage.files, &layout.root.join(file));
+        let own = |file: &str| Some((file.to_owned(), (context.read)(file.as_ref())?));
+        let is_whole = service.is_generated && layout.base != Base::Compiled;
+        let mut files = vec![if copied(VIPER_ENV).is_some() && copied(ENV_FILE).is_none() {
+            VIPER_ENV
+        } else {
+            ENV_FILE
+        }];
+        if is_whole {
+            let is_python = layout.base == Base::Python;
+            let language = if is_python { &withheld::PYTHON } else { &withheld::JAVASCRIPT };
+            files.extend(
+                withheld::files(self.facts, language).into_iter().filter(|it| *it != ENV_FILE),
+            );
+        }
+        for file in files {
+            let Some((name, text)) = copied(file).or_else(|| own(file).filter(|_| is_whole)) else {
+                continue;
+            };
+            let target = home.join(file).display().to_string();
+            let is_hidden = service.mounts.iter().any(|it| Path::new(&target).starts_with(it));
+            if text.trim().is_empty() || is_hidden {
+                continue;
+            }
+            // Beside the user's own compose file, it is that file's, and may have other services' passwords.
+            if service.name.is_empty() || name.starts_with('/') || (start.is_in_place && !is_whole)
+            {
+                let is_set =
+                    |line: &str| service.variables.contains_key(line.trim_end_matches('='));
+                if !only_names(&text).lines().all(is_set) {
+                    let text = "no image has an env file; pass it to the service as a secret";
+                    report.warn(&Origin::file(name), text);
+                }
+                continue;
+            }
+            report.note(format!(
+                "{name} stays out of the image; the service gets it as a secret at {target}"
+            ));
+            // Django's settings usually need them to load.
+            let values = skep_compose::dotenv(&text).ok().filter(|_| file.ends_with(ENV_FILE));
+            for (name, value) in
+                values.into_iter().flatten().filter(|_| layout.base == Base::Python)
+            {
+                start.moved.entry(name).or_insert(value);
+            }
+            start.launch.secrets.push((name, target));
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Names the migrations that a Django app's database lacks, if no service of its stack applies them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::client::Client;
+use crate::out;
+use crate::run::in_service;
+
+/// A database may not respond, or the job may find no node.
+const TIME_MAX: Duration = Duration::from_secs(30);
+const LIST: [&str; 4] = ["python", "manage.py", "showmigrations", "--plan"];
+
+/// Asks a task of the `service`. `is_local` is set under `skep up`.
+pub(super) async fn check(client: &Client, service: &str, is_local: bool) {
+    let listed = tokio::time::timeout(TIME_MAX, in_service::output(client, service, &LIST)).await;
+    let Ok(Ok(listed)) = listed else {
+        return out::note(&format!("The migrations of {service} were not checked"));
+    };
+    warning(service, &String::from_utf8_lossy(&listed), is_local)
+        .iter()
+        .for_each(|it| out::note(it));
+}
+
+fn warning(service: &str, listed: &str, is_local: bool) -> Vec<String> {
+    let lacking =
+        listed.lines().filter_map(|line| line.strip_prefix("[ ]")?.trim().split('.').next());
+    let (count, apps) = (lacking.clone().count(), Vec::from_iter(BTreeSet::from_iter(lacking)));
+    let context = if is_local { " --context up" } else { "" };
+    let lines = [
+        format!(
+            "Warning: the database of {service} lacks migrations: {count} of {}",
+            apps.join(", ")
+        ),
+        format!("  To apply them: skep{context} service run {service} python manage.py migrate"),
+        "  To apply them at each deploy, add `release: python manage.py migrate` to a Procfile"
+            .into(),
+    ];
+    lines.into_iter().filter(|_| count > 0).collect()
+}
+
+#[test]
+fn only_unapplied_migrations_are_named() {
+    let listed =
+        "[X]  auth.0001_initial\n[ ]  shop.0001_initial\n[ ]  shop.0002_a\n[ ]  blog.0001_b\n";
+    let lines = warning("a_web", listed, true);
+    assert_eq!(lines[0], "Warning: the database of a_web lacks migrations: 3 of blog, shop");
+    assert!(lines[1].ends_with(": skep --context up service run a_web python manage.py migrate"));
+    assert_eq!(warning("a_web", "[X]  auth.0001_initial\n", false), [""; 0]);
+}
