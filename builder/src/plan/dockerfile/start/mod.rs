@@ -437,7 +437,7 @@ impl Planner<'_> {
 
     /// Whether the project's usual entry point cannot stand in for a program that does not run.
     fn has_no_substitute(&self, step: &Step, reason: &str) -> bool {
-        let Self { layout, facts, service } = self;
+        let Self { layout, facts, service, .. } = self;
         // Such an image runs a tool that it installs, and not the project.
         let is_tool = layout.origin != Origin::Default
             && service.command.is_empty()
