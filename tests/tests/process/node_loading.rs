@@ -93,6 +93,22 @@ fn modules_load_as_in_node_in_javascript() -> Result<()> {
 }
 
 #[test]
+fn late_imports_settle_and_omitted_packages_are_not_found_in_javascript() -> Result<()> {
+    let daemon = with_projects()?;
+    shell(&daemon, "skep build -t app:1 node")?;
+    assert_eq!(
+        shell(&daemon, "skep run --rm app:1 node late.mjs")?,
+        "waited waited waited! waited\nring-member ring-member beside-member member\n\
+         refused refused refused refused\n"
+    );
+    assert_eq!(
+        shell(&daemon, "skep run --rm app:1 node optional.cjs")?,
+        "MODULE_NOT_FOUND MODULE_NOT_FOUND MODULE_NOT_FOUND ERR_MODULE_NOT_FOUND ENOENT\n"
+    );
+    Ok(())
+}
+
+#[test]
 fn the_build_script_runs_when_its_inputs_change_in_javascript() -> Result<()> {
     let daemon = with_projects()?;
     let build = |word: &str| shell(&daemon, &format!("WORD={word} skep build -t app:1 built 2>&1"));

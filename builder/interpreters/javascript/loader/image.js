@@ -47,13 +47,16 @@ export const seenPath = (stored) =>
     : stored;
 
 /** @param {string} file */
-const open = (file) =>
-  (root ??= getDirectories()[0][0]).openAt(
-    { symlinkFollow: true },
-    storedPath(file).slice(1),
-    {},
-    { read: true },
-  );
+function open(file) {
+  try {
+    root ??= getDirectories()[0][0];
+    return root.openAt({ symlinkFollow: true }, storedPath(file).slice(1), {}, { read: true });
+  } catch (/** @type {any} */ error) {
+    if (error.payload !== "no-entry") throw error;
+    const message = `ENOENT: no such file or directory, open '${file}'`;
+    throw Object.assign(new Error(message), { code: "ENOENT", syscall: "open", path: file });
+  }
+}
 
 /** @param {any} descriptor @param {number} start @param {number} length @returns {Uint8Array} */
 function readRange(descriptor, start, length) {
@@ -147,7 +150,7 @@ class Archive {
   }
 
   /** @param {string} file @returns {number[] | undefined} its offset and three lengths */
-  #find(file) {
+  find(file) {
     const { index } = this;
     for (let [low, high] = [0, index.length]; low < high;) {
       const start = index.lastIndexOf("\n", ((low + high) >> 1) - 1) + 1;
@@ -170,7 +173,7 @@ class Archive {
    * @returns {{description: Description, code: Uint8Array} | undefined}
    */
   get(file) {
-    const [offset, header, bytecode] = this.#find(file) ?? [];
+    const [offset, header, bytecode] = this.find(file) ?? [];
     if (!header) return undefined;
     const bytes = readRange(this.descriptor, this.start + offset, header + bytecode);
     const description = JSON.parse(toUtf8(bytes.subarray(0, header)));
@@ -179,7 +182,7 @@ class Archive {
 
   /** @param {string} file @param {number} start @param {number} length in bytes */
   text(file, start, length) {
-    const [offset, header, bytecode, whole] = this.#find(file) ?? [];
+    const [offset, header, bytecode, whole] = this.find(file) ?? [];
     if (!header || bytecode + start + length > whole) return undefined;
     return readRange(this.descriptor, this.start + offset + header + bytecode + start, length);
   }
@@ -189,6 +192,12 @@ class Archive {
 let own;
 /** @type {Archive | undefined} */
 let packaged;
+const ofPackages = () => (packaged ??= new Archive("/deps/.skep/code"));
+
+/** Asks the host only about a file that is not among the packages' compiled code. @param {string} file */
+export const exists = (file) =>
+  (isPackaged(file) && rewritten.size === 0 && Boolean(ofPackages().find(file))) ||
+  files.kind(file) === "file";
 
 export function isEdited() {
   const code = `${home}/.skep/code`;
@@ -206,7 +215,7 @@ export const readPart = (file, start, length) =>
 /** What the build has compiled from `file`, unless that has changed since. @param {string} file */
 export function compiled(file) {
   if (rewritten.has(file)) return undefined;
-  if (isPackaged(file)) return (packaged ??= new Archive("/deps/.skep/code")).get(file);
+  if (isPackaged(file)) return ofPackages().get(file);
   const found = isEdited() ? undefined : own?.get(file);
   const hash = () => require("../node/crypto.js").default.createHash("sha1").update(read(file));
   return found && found.description.hash === hash().digest("base64") ? found : undefined;

@@ -3,7 +3,7 @@
 import { compileScript } from "skep:engine";
 
 import { isProvided } from "../node/modules.js";
-import { compiled, files, isFile, readJson, readText, settings } from "./image.js";
+import { compiled, exists, files, isFile, readJson, readText, settings } from "./image.js";
 import { home, isPackaged } from "./paths.mjs";
 import { needsTranslation, resolve } from "./resolve.mjs";
 import {
@@ -43,7 +43,9 @@ const translation = () =>
 export function find(specifier, parent, kind) {
   if (isProvided(specifier)) return specifier;
   const known = descriptions.get(parent)?.[kind];
-  if (known && Object.hasOwn(known, specifier)) return known[specifier];
+  const file = known && Object.hasOwn(known, specifier) && known[specifier];
+  // The image leaves out some packages that the build has seen, and a mount can hide a file.
+  if (file && (descriptions.has(file) || exists(file))) return file;
   const aliases = isPackaged(parent) ? undefined : translation()?.aliases;
   const name = aliases && Object.hasOwn(aliases, specifier) ? aliases[specifier] : specifier;
   return resolve(files, name, parent, kind);
