@@ -36,6 +36,7 @@ def zig_module(name: str, *more: str) -> Entry:
 TOOLS = download("tools", COMPONENTIZE, PACKAGING, UV, WIT)
 BUILT_IN = {
     "_skep_compression": COMPRESSION,
+    "_skep_descriptors": zig_module("descriptors"),
     "_skep_expat": EXPAT,
     "_skep_fibers": zig_module("fibers"),
     "_skep_hashes": zig_module("hashes", "string_hash.zig"),

@@ -5,6 +5,7 @@ tests/tests/process/differences.rs compares the outcomes on CPython and on Skep.
 
 import databases
 import depth
+import duplicates
 import library
 import surroundings
 import threads
@@ -13,7 +14,7 @@ import waits
 
 if __name__ == "__main__":
     probes = depth.PROBES | waits.PROBES | threads.PROBES | databases.PROBES | unix.PROBES | library.PROBES
-    for name, probe in (probes | surroundings.PROBES).items():
+    for name, probe in (probes | duplicates.PROBES | surroundings.PROBES).items():
         try:
             outcome = ascii(probe())
         except Exception as error:

@@ -17,8 +17,8 @@ import warnings
 from typing import Any
 
 from . import db, watching  # noqa: F401 (for the snapshot)
-from . import disk_space, docker_socket, greenlets, handles, hashes, imports, modes
-from . import relocations, sqlite_waits, system, terminal, thread_locals, transfers
+from . import descriptors, disk_space, docker_socket, greenlets, handles, hashes, imports, modes
+from . import relocations, sqlite_waits, system, terminal, thread_locals
 from .loop import Loop
 
 # Whether the shell has started the program, which then is not the task's first process.
@@ -115,4 +115,4 @@ def start() -> None:
     streams: list[Any] = [sys.stdout, sys.stderr]
     for stream in streams:
         stream.reconfigure(encoding="utf-8", errors="backslashreplace", line_buffering=True, write_through=False)
-        stream.buffer.write = functools.partial(transfers.write_output, stream.buffer)
+        stream.buffer.write = functools.partial(descriptors.write_output, stream.buffer)

@@ -1,7 +1,8 @@
-"""What `os.open` and `open` lack on WASI: pipes, /dev/null, syncing a directory, and serial ports that `select` can wait for."""
+"""What descriptors lack on WASI: duplicates, pipes, /dev/null, syncing a directory, and serial ports that `select` can wait for."""
 
 import _pyio
 import builtins
+import contextlib
 import errno
 import io
 import os
@@ -12,6 +13,7 @@ import weakref
 from collections.abc import Callable
 from typing import Any
 
+import _skep_descriptors as table
 from componentize_py_types import Err
 from skep_wit.imports import wasi_filesystem_preopens_0_2_6 as preopens
 from skep_wit.imports import wasi_filesystem_types_0_2_6 as files
@@ -21,6 +23,8 @@ from .scheduler import Builtin
 
 # As much as the node buffers for a port.
 READ_AHEAD_BYTES_MAX = 64 * 1024
+# The host's `OPEN_FILES_MAX`.
+OPEN_FILES_MAX = 1024
 # The devices that every task has. Any other is a serial port.
 DEVICES = {f"/dev/{name}" for name in ("null", "zero", "random", "urandom", "stdout", "stderr")}
 
@@ -40,6 +44,10 @@ paths: dict[int, Any] = {}
 on_close: dict[int, Callable[[int], None]] = {}
 # The file objects that `open` has created for existing descriptors, and that close them without `os.close`.
 owners: weakref.WeakValueDictionary[int, io.FileIO] = weakref.WeakValueDictionary()
+# What a duplicate takes over from its original.
+inherited: list[dict[int, Any]] = [ports, paths, waits.unread, waits.read_timeouts]
+# The numbers that have had a duplicate, or been one. Native code may have closed them since.
+duplicated: set[int] = set()
 
 
 def open_descriptor(path: Any, flags: int, mode: int = 0o777, *, dir_fd: int | None = None) -> int:
@@ -69,6 +77,57 @@ def close(fd: int) -> None:
     native_close(fd)
 
 
+def dup(fd: int, /) -> int:
+    return inherit(fd, table.dup(fd))
+
+
+def dup_from(fd: int, least: int) -> int:
+    """The C library chooses each number, so this takes numbers until it has the lowest free one from `least` on."""
+    wanted = next((it for it in range(least, OPEN_FILES_MAX) if not table.identity(it)), -1)
+    if wanted < 0:
+        raise OSError(errno.EINVAL, f"a descriptor must be from 0 to {OPEN_FILES_MAX - 1}, got {least}")
+    with contextlib.ExitStack() as spares:
+        while (copy := table.dup(fd)) != wanted:
+            spares.callback(native_close, copy)
+    return inherit(fd, copy)
+
+
+def dup2(fd: int, fd2: int, inheritable: bool = True) -> int:
+    if not table.identity(fd) or not (table.identity(fd2) or 0 <= fd2 < OPEN_FILES_MAX):
+        raise OSError(errno.EBADF, os.strerror(errno.EBADF))
+    if not table.identity(fd2):
+        return dup_from(fd, fd2)
+    if fd != fd2:
+        forget(fd2)
+        table.renumber(table.dup(fd), fd2)
+        inherit(fd, fd2)
+    return fd2
+
+
+def inherit(fd: int, copy: int) -> int:
+    forget(copy)
+    if fd in ports:
+        waits.unread.setdefault(fd, bytearray())
+    for values in inherited:
+        if fd in values:
+            values[copy] = values[fd]
+    duplicated.update((fd, copy))
+    return copy
+
+
+def duplicates(fd: int) -> list[int]:
+    """The other descriptors of the same open file."""
+    own = table.identity(fd) if fd in duplicated else 0
+    return [other for other in duplicated if other != fd and table.identity(other) == own] if own else []
+
+
+def write_output(raw: io.FileIO, data: Any, /) -> int | None:
+    """`dup2` can make standard output a pipe, which another thread reads."""
+    if (fd := raw.fileno()) in duplicated and waits.would_block(fd):
+        return waits.write(fd, data)
+    return transfers.write_output(raw, data)
+
+
 def sync(file: Any) -> None:
     """The C library refuses a directory, whose entries a program syncs after a rename."""
     fd = waits.descriptor(file)
@@ -86,11 +145,8 @@ def sync(file: Any) -> None:
 
 
 def forget(fd: int) -> None:
-    ports.pop(fd, None)
-    paths.pop(fd, None)
-    owners.pop(fd, None)
-    waits.unread.pop(fd, None)
-    waits.read_timeouts.pop(fd, None)
+    for values in (*inherited, owners):
+        values.pop(fd, None)
     if action := on_close.pop(fd, None):
         action(fd)
 
@@ -133,10 +189,20 @@ def pipe() -> tuple[int, int]:
 
 
 class Null(_pyio.RawIOBase):
-    name = os.devnull
+    name, fd, closes = os.devnull, -1, True
 
     def __init__(self, mode: str) -> None:
         self.mode = mode
+
+    def fileno(self) -> int:
+        if self.fd < 0 and not self.closed:
+            self.fd = os.open(os.devnull, os.O_RDWR)
+        return self.fd
+
+    def close(self) -> None:
+        if self.closes and self.fd >= 0 and not self.closed:
+            close(self.fd)
+        super().close()
 
     def readable(self) -> bool:
         return "r" in self.mode or "+" in self.mode
@@ -161,10 +227,7 @@ class Stream(Null):
     """A pipe, a socket or a port as a file. Native code would block the other threads."""
 
     def __init__(self, fd: int, mode: str, *, closes: bool) -> None:
-        self.name, self.mode, self.closes = fd, mode, closes  # type: ignore[assignment]
-
-    def fileno(self) -> Any:
-        return self.name
+        self.name, self.fd, self.mode, self.closes = fd, fd, mode, closes  # type: ignore[assignment]
 
     def seekable(self) -> bool:
         return False
@@ -182,11 +245,6 @@ class Stream(Null):
             return waits.write(self.fileno(), data)
         except BlockingIOError:
             return None
-
-    def close(self) -> None:
-        if self.closes and not self.closed:
-            close(self.fileno())
-        super().close()
 
 
 def open_file(
@@ -206,6 +264,9 @@ def open_file(
         raw = Null(mode)
     else:
         options = buffering, encoding, errors, newline
+        # Appending seeks, which a standard stream refuses with an error that CPython does not expect.
+        if type(file) is int and file >= 0 and isinstance(mode, str) and not os.fstat(file).st_mode:
+            mode = mode.replace("a", "w")
         is_new = isinstance(mode, str) and "r" not in mode and not opener and modes.is_new(file)
         if appending.applies(mode, *options):
             opened = appending.layer(appending.Appending(file, closefd, opener), mode, *options)
@@ -236,7 +297,7 @@ def is_null(path: Any) -> bool:
 
 def install() -> None:
     vars(os).update(open=Builtin(open_descriptor, os.open), close=Builtin(close, os.close), pipe=pipe)
-    vars(os).update(fsync=Builtin(sync, os.fsync))
+    vars(os).update(fsync=Builtin(sync, os.fsync), dup=Builtin(dup, os.dup), dup2=dup2)
     vars(os).update(pread=Builtin(transfers.pread, os.pread), pwrite=Builtin(transfers.pwrite, os.pwrite))
     os.supports_dir_fd.add(os.open)
     opener = Builtin(open_file, builtins.open)

@@ -34,7 +34,7 @@ locks: dict[int | str, Lock] = {}
 
 
 def acquire(file: Any, *, is_shared: bool, is_blocking: bool) -> None:
-    fd = waits.descriptor(file)
+    fd = holder(waits.descriptor(file))
     os.fstat(fd)
     port = descriptors.ports.get(fd)
     raw = None if port else raw_file(file, fd)
@@ -45,9 +45,28 @@ def acquire(file: Any, *, is_shared: bool, is_blocking: bool) -> None:
         if not is_blocking:
             raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
         waits.sleep(RETRY_SECONDS)
-    descriptors.on_close[fd] = release
+    hold_until_closed(fd, raw)
+
+
+def holder(fd: int) -> int:
+    """Duplicates have one lock, under the number of one of them."""
+    return next((it for it in descriptors.duplicates(fd) for lock in locks.values() if it in lock.holders), fd)
+
+
+def hold_until_closed(fd: int, raw: io.FileIO | None) -> None:
+    descriptors.on_close[fd] = hand_over
     if raw:
         descriptors.watch(raw)
+
+
+def hand_over(fd: int) -> None:
+    """A lock lasts until the last duplicate is closed."""
+    for heir in descriptors.duplicates(fd)[:1]:
+        for lock in locks.values():
+            if fd in lock.holders and locks.get(key_of(heir)) is lock:
+                lock.holders[heir] = lock.holders[fd]
+                hold_until_closed(heir, raw_file(None, heir))
+    release(fd)
 
 
 def release(fd: int) -> None:
@@ -104,7 +123,7 @@ def claim(marker: str) -> bool:
 def raw_file(file: Any, fd: int) -> io.FileIO | None:
     """The object that will close `fd`, if there is one."""
     for raw in (descriptors.owners.get(fd), descriptors.raw_of(file)):
-        if isinstance(raw, io.FileIO) and not raw.closed:
+        if isinstance(raw, io.FileIO) and not raw.closed and raw.fileno() == fd:
             return raw
     # A descriptor from `os.open` usually has none, so the old objects are not searched for it.
     for generation in range(2 if is_file(fd, descriptors.paths.get(fd)) else 3):
@@ -116,6 +135,7 @@ def raw_file(file: Any, fd: int) -> io.FileIO | None:
 
 def path_of(fd: int, raw: io.FileIO | None) -> str:
     paths: list[Any] = [raw and raw.name, descriptors.paths.get(fd)]
+    paths += [getattr(raw_file(None, other), "name", None) for other in descriptors.duplicates(fd)]
     for path in paths:
         if is_file(fd, path):
             return os.path.realpath(os.fsdecode(path))

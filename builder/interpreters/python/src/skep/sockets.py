@@ -106,6 +106,14 @@ def getsockname(sock: Any) -> Any:
     return Native.getsockname(sock)
 
 
+def dup(fd: int, /) -> int:
+    """For `socket.dup` and `socket.fromfd`, whose new socket asks for its address."""
+    for sock in connecting:
+        if sock.fileno() == fd:
+            Native.getpeername(sock)
+    return os.dup(fd)
+
+
 def wildcard(family: int) -> str:
     """What a server means by no host. The C library would take the loopback, which no client can reach."""
     return "::" if family == socket.AF_INET6 else "0.0.0.0"
@@ -188,7 +196,7 @@ def install() -> None:
         setattr(socket.socket, name, blocking(name, flags_at))
     for function in (sendall, connect, connect_ex, getsockname, bind, setsockopt):
         setattr(socket.socket, function.__name__, function)
-    vars(socket).update(getaddrinfo=getaddrinfo)
+    vars(socket).update(getaddrinfo=getaddrinfo, dup=dup)
     for lookup in (socket.gethostbyname, socket.gethostbyname_ex, socket.gethostbyaddr):
         setattr(socket, lookup.__name__, scheduler.Builtin(functools.partial(look_up, lookup), lookup))
     names = vars(socket) | {"SocketIO": Raw, "io": LAYERS}

@@ -6,6 +6,8 @@ import stat
 from collections.abc import Callable
 from typing import Any
 
+import _skep_descriptors
+
 # `READ_MAX` and `WRITE_MAX` in runtime/src/host/files.
 CALL_BYTES_MAX = 64 * 1024
 
@@ -14,7 +16,9 @@ native_pread, native_pwrite = os.pread, os.pwrite
 
 def is_file(fd: int) -> bool:
     """Another call for a socket, a port or standard input could wait."""
-    return fd in (1, 2) or stat.S_ISREG(os.fstat(fd).st_mode)
+    mode = os.fstat(fd).st_mode
+    # Only the standard streams have no type.
+    return stat.S_ISREG(mode) or (not mode and bool(_skep_descriptors.flags(fd) & os.O_WRONLY))
 
 
 def read_all(fd: int, length: int, read: Callable[[int, int], Any]) -> Any:

@@ -103,7 +103,12 @@ def is_readable(fd: int) -> bool:
 
 def would_block(fd: int) -> bool:
     """Whether a call on `fd` could keep other threads waiting."""
-    return not scheduler.is_alone() and (fd == 0 or is_stream(fd)) and os.get_blocking(fd)
+    return not scheduler.is_alone() and (is_stream(fd) or is_input(fd)) and os.get_blocking(fd)
+
+
+def is_input(fd: int) -> bool:
+    """Whether it is standard input, under any number."""
+    return not os.fstat(fd).st_mode and not transfers.is_file(fd)
 
 
 def is_stream(fd: int) -> bool:

@@ -93,7 +93,7 @@ def eventfd_write(fd: Any, value: int) -> None:
 
 
 def register(fd: int, file: i2c.Bus | counters.Counter) -> int:
-    opened[fd], descriptors.on_close[fd] = file, opened.__delitem__
+    opened[fd] = file
     return fd
 
 
@@ -137,6 +137,7 @@ def divert(module: Any, name: str, applies: Callable[[Any], bool], replacement: 
 def install() -> None:
     """It does not call the host, because it also runs in the build's sandbox."""
     list_natively, member = os.listdir, deferred.member
+    descriptors.inherited.append(opened)
     divert(os, "open", is_bus, open_descriptor)
     divert(os, "read", opened.__contains__, lambda fd, count: opened[fd].read(count))
     divert(os, "write", opened.__contains__, lambda fd, data: opened[fd].write(data))

@@ -9,12 +9,14 @@ from .. import descriptors, file_locks, waits
 from . import termios
 
 F_DUPFD, F_GETFD, F_SETFD, F_GETFL, F_SETFL, F_GETLK, F_SETLK, F_SETLKW = range(8)
-FD_CLOEXEC = 1
+F_DUPFD_CLOEXEC, FD_CLOEXEC = 1030, 1
 LOCK_SH, LOCK_EX, LOCK_NB, LOCK_UN = 1, 2, 4, 8
 
 
 def fcntl(fd: Any, cmd: int, arg: Any = 0, /) -> int:
     fd = waits.descriptor(fd)
+    if cmd in (F_DUPFD, F_DUPFD_CLOEXEC):
+        return descriptors.dup_from(fd, arg)
     if cmd == F_GETFL:
         return 0 if os.get_blocking(fd) else os.O_NONBLOCK
     if cmd == F_GETFD:
@@ -47,7 +49,7 @@ def ioctl(fd: Any, request: int, arg: Any = 0, mutate_flag: bool = True, /) -> A
 def flock(fd: Any, operation: int, /) -> None:
     mode = operation & ~LOCK_NB
     if mode == LOCK_UN:
-        return file_locks.release(waits.descriptor(fd))
+        return file_locks.release(file_locks.holder(waits.descriptor(fd)))
     if mode not in (LOCK_SH, LOCK_EX):
         raise OSError(errno.EINVAL, f"a lock's operation must be LOCK_SH, LOCK_EX or LOCK_UN, got {operation}")
     file_locks.acquire(fd, is_shared=mode == LOCK_SH, is_blocking=not operation & LOCK_NB)

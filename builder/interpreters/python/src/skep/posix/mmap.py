@@ -5,7 +5,6 @@ written when a buffer is released, and by `flush` and `close`. It stays in place
 """
 
 import atexit
-import contextlib
 import errno
 import operator
 import os
@@ -34,7 +33,7 @@ _SETTLED_NANOS = 2 * 10**9
 class _Region:
     """A part of a file, memory of its own, or both."""
 
-    fd, is_borrowed = -1, False
+    fd = -1
     memory: bytearray | None = None
     # What the file had when `memory` was read. Only a region that writes to its file needs it.
     original: bytearray | None = None
@@ -45,8 +44,7 @@ class _Region:
         self.is_private = access == ACCESS_COPY
 
     def attach(self, fd: int) -> None:
-        """The caller may close its descriptor, and WASI cannot duplicate one."""
-        self.identity, raw = os.fstat(fd), file_locks.raw_file(None, fd)
+        raw = file_locks.raw_file(None, fd)
         try:
             is_allowed = not raw or (raw.readable() and (raw.writable() or not self.writes))
             os.pread(fd, 1, 0)
@@ -56,26 +54,12 @@ class _Region:
             is_allowed = False
         if not is_allowed:
             raise PermissionError(errno.EACCES, "mmap needs a file that is open for its access, such as in the mode r+b")
-        try:
-            path = file_locks.path_of(fd, raw)
-        except OSError:
-            self.fd, self.is_borrowed = fd, True
+        self.fd = os.dup(fd)
+        if self.is_private:
             self.load()
-        else:
-            self.fd = os.open(path, os.O_RDWR if self.writes else os.O_RDONLY)
-            if self.is_private:
-                self.load()
 
     def has_file(self) -> bool:
-        if not self.is_borrowed:
-            return self.fd >= 0
-        with contextlib.suppress(OSError):
-            if os.path.samestat(os.fstat(self.fd), self.identity):
-                return True
-        if self.writes and self.identity.st_nlink:
-            raise OSError(errno.EBADF, "on Skep, a file that was moved before mmap must stay open while it is mapped")
-        self.fd, self.is_borrowed = -1, False
-        return False
+        return self.fd >= 0
 
     def is_shared(self) -> bool:
         return not self.is_private and self.has_file()
@@ -143,7 +127,7 @@ class _Region:
             self.store(0, self.size)
         finally:
             fd, self.fd, self.memory, self.original = self.fd, -1, None, None
-            if fd >= 0 and not self.is_borrowed:
+            if fd >= 0:
                 os.close(fd)
 
     __del__ = close

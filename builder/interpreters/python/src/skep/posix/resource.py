@@ -5,7 +5,7 @@ import errno
 import os
 from typing import Any
 
-from .. import usage
+from .. import descriptors, usage
 
 error = OSError
 RLIM_INFINITY = -1
@@ -14,8 +14,7 @@ RLIMIT_RSS, RLIMIT_NPROC, RLIMIT_NOFILE, RLIMIT_MEMLOCK, RLIMIT_AS = range(5, 10
 RLIMIT_OFILE = RLIMIT_NOFILE
 RUSAGE_CHILDREN, RUSAGE_SELF, RUSAGE_THREAD = range(-1, 2)
 LIMITS = {RLIMIT_CPU: RLIM_INFINITY, RLIMIT_STACK: 1 << 20, RLIMIT_CORE: 0, RLIMIT_NPROC: 0, RLIMIT_MEMLOCK: 0}
-# The second is the host's `OPEN_FILES_MAX`.
-LIMITS |= {RLIMIT_FSIZE: RLIM_INFINITY, RLIMIT_NOFILE: 1024}
+LIMITS |= {RLIMIT_FSIZE: RLIM_INFINITY, RLIMIT_NOFILE: descriptors.OPEN_FILES_MAX}
 FIELDS = "utime stime maxrss ixrss idrss isrss minflt majflt nswap inblock oublock msgsnd msgrcv nsignals nvcsw nivcsw"
 COUNTERS = {"minflt": "minor_faults", "majflt": "major_faults", "nvcsw": "voluntary_switches", "nivcsw": "involuntary_switches"}
 COUNTERS |= {"inblock": "blocks_read", "oublock": "blocks_written"}
