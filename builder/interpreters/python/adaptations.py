@@ -92,6 +92,8 @@ EDITS = [
         r'\g<0> and k[:2] != "__"',
     ),
     Edit("sqlalchemy>=2,<2.0.37", "sqlalchemy/util/typing.py", r"cast\(Any, Union\)\.__getitem__\(types\)", "Union[types]"),
+    # It sets `__module__` on all its exports, and since Python 3.14, a union refuses that.
+    Edit("httpcore>=0.17.3,<1.0.8", "httpcore/__init__.py", r'(__name\.startswith\()"__"', r'\1("__", "SOCKET_OPTION")'),
     Edit("greenlet>=1", "greenlet/__init__.py", r"(?s).*?\n(__version__ = .*?\n).*", r"from skep.greenlets import *\n\1"),
     Edit("eventlet>=0.25", "eventlet/__init__.py", *unavailable("eventlet")),
     # Code that is written for processes may not be safe in threads.

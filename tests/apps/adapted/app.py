@@ -16,6 +16,7 @@ from typing import Optional
 import feedparser
 import greenlet
 import grpc
+import httpcore
 import prometheus_client
 import psutil
 import typing_extensions
@@ -109,6 +110,7 @@ def check_older_packages():
     assert copy.copy(Context({"name": "ann"}))["name"] == "ann"
     assert feedparser.parse("<rss><channel><title>Bees</title></channel></rss>").feed.title == "Bees"
     assert LooseVersion("1.10") > LooseVersion("1.9")
+    assert httpcore.URL("http://a:81/").port == 81 and httpcore.URL.__module__ == "httpcore"
     # No dependency imports this one.
     assert imghdr.what(None, b"GIF89a") == "gif"
 

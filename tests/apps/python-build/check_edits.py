@@ -24,7 +24,7 @@ from packaging.version import Version
 PINNED = {"django": "3.0.14", "eventlet": "0.41.4", "greenlet": "3.5.6", "psycopg": "3.3.11", "pymongo": "4.20.3"}
 PINNED |= {"gunicorn": "27.0.1", "sqlalchemy": "2.0.29", "sympy": "1.14.0", "urllib3": "2.8.1", "watchfiles": "1.3.0"}
 PINNED |= {"celery": "5.2.7", "gpiozero": "2.0.1", "ifaddr": "0.2.0", "passlib": "1.7.4", "rpi-lgpio": "0.6", "smbus2": "0.6.1"}
-PINNED |= {"mysql-connector-python": "9.1.0"}
+PINNED |= {"httpcore": "0.17.3", "mysql-connector-python": "9.1.0"}
 
 
 def wheels_of(name):
