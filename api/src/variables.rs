@@ -147,7 +147,7 @@ variables! {
 "The environment of a task" {
     SKEP_SQLITE_DIRECTORY {
         set_by: "You; the CLI, if a project names a database",
-        read_by: "The Python interpreter, Rust servers, the build",
+        read_by: "The Python and JavaScript interpreters, Rust servers, the build",
         values: "A directory on a volume",
         meaning: "Holds the SQLite databases that the app opens beside its code.",
     }

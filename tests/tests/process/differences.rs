@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use skep_tests::{Daemon, free_port, http, repository};
+use skep_tests::{Daemon, Setup, free_port, http, repository};
 
 use crate::source_apps::{add_interpreter, shell};
 
@@ -125,6 +125,18 @@ fn the_manual_lists_every_difference_in_javascript() -> Result<()> {
         assert_eq!(shell(&daemon, &format!("{run} crash; {run}"))?, "ok\n");
     }
     check_read_only_volume(&daemon, "node volumes.cjs")
+}
+
+#[test]
+fn a_database_beside_the_code_moves_to_its_volume_in_javascript() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let host = directory.path().canonicalize()?.display().to_string();
+    let args = vec![format!("--allow-bind={host}")];
+    let daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
+    daemon.init_swarm()?;
+    build_probes(&daemon, "JavaScript", "probes.cjs")?;
+    assert_eq!(shell(&daemon, &format!("sh probes/relocation.sh '{host}'"))?, "ok\n");
+    Ok(())
 }
 
 #[test]

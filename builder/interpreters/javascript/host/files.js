@@ -11,6 +11,7 @@ import path from "../node/path.js";
 import { writeOutput } from "../node/process.js";
 import { readAllInput, readInput } from "../node/stdio.js";
 import { descriptors, PROCESS_FILES } from "../node/usage.js";
+import { located, renameAcross } from "../sqlite/relocation.js";
 import { watches } from "./changes.js";
 import { withModes } from "./modes.js";
 import { Port, ports } from "./serial.js";
@@ -59,7 +60,7 @@ function absolute(value) {
   if (file.includes("\0"))
     throw invalidArgValue("path", file, "must be a string, Uint8Array, or URL without null bytes");
   if (file === "") throw { code: "ENOENT" };
-  return text(storedPath(path.resolve(file)));
+  return text(storedPath(located(path.resolve(file))));
 }
 
 /**
@@ -168,6 +169,14 @@ const operations = {
     fd > 2
       ? backend.fstat(fd, options)
       : backend.stat(text("/dev/stdout"), { ...options, throwIfNoEntry: true }),
+  rename(from, to) {
+    try {
+      backend.rename(from, to);
+    } catch (/** @type {any} */ error) {
+      if (error.code !== "EXDEV") throw error;
+      renameAcross(from.val, to.val);
+    }
+  },
   realpath: (file) => seenPath(backend.realpath(file)),
   mkdtemp(prefix) {
     const directory = (prefix.val ?? prefix) + crypto.randomUUID().slice(0, 6);

@@ -6,6 +6,7 @@
 import path from "../node/path.js";
 import { failure } from "./codes.js";
 import { LocalConnection } from "./local.js";
+import { fs, isMovable, isOutsideWritableMounts, READ_ONLY, relocated } from "./relocation.js";
 import { StoreConnection } from "./store.js";
 
 /** @import { Options } from "./local.js" */
@@ -15,9 +16,6 @@ import { StoreConnection } from "./store.js";
 /** The default wait for a lock. That of Node is 0, but without a write-ahead log, readers wait for a commit. */
 export const TIMEOUT_MS = 5000;
 const SETTING = "SKEP_SQLITE_STORE";
-const READ_ONLY = ["EROFS", "EACCES", "EPERM"];
-
-const fs = () => process.getBuiltinModule("fs");
 
 /** @type {Map<string, string>} The file that each store stands for. */
 const claims = new Map();
@@ -28,7 +26,7 @@ const written = new Set();
 export function fileOf(name) {
   const [, location, query = ""] = /^file:(?:\/\/[^/]*)?([^?#]*)(\?[^#]*)?/.exec(name) ?? [];
   const file = location === undefined ? name : decodeURIComponent(location);
-  return ["", ":memory:"].includes(file) || /[?&]mode=memory/.test(query)
+  return ["", ":memory:"].includes(file) || /[?&](mode=memory|vfs=memdb)/.test(query)
     ? undefined
     : path.resolve(file);
 }
@@ -62,18 +60,6 @@ function isProtected(file, flags) {
   }
 }
 
-/** Only a writable mount accepts such a name; the layer over the image does not. @param {string} file */
-function isOutsideWritableMounts(file) {
-  const probe = `${path.dirname(file)}/.skep-${crypto.getRandomValues(new Uint8Array(8)).toHex()}`;
-  try {
-    fs().mkdirSync(probe);
-    fs().rmdirSync(probe);
-    return false;
-  } catch (/** @type {any} */ error) {
-    return READ_ONLY.includes(error.code);
-  }
-}
-
 /** @param {string} file */
 const hasLog = (file) => Boolean(fs().statSync(`${file}-wal`, { throwIfNoEntry: false })?.size);
 
@@ -92,7 +78,7 @@ function checkWritable(file, options) {
       "CANTOPEN",
       `cannot write to the database ${file}, because its directory is read-only; ${ways}`,
     );
-  if (!written.has(file) && isOutsideWritableMounts(file))
+  if (!written.has(file) && isMovable(file))
     console.warn(`Warning: changes to the database ${file} are lost when the task ends; ${ways}`);
   written.add(file);
 }
@@ -102,8 +88,13 @@ const isReadOnly = (name, options) =>
   options.readOnly || /^file:.*[?&](mode=ro|immutable=1)/.test(name);
 
 /** @param {string} name @param {Options} options */
-export function openLocal(name, options) {
-  const file = fileOf(name);
+function openLocal(name, options, mayMove = !isReadOnly(name, options)) {
+  const given = fileOf(name);
+  const file = given && relocated(given, mayMove);
+  if (file && file !== given) {
+    const location = file.replace(/[%?#]/g, encodeURIComponent);
+    name = name.startsWith("file:") ? name.replace(/^[^?#]*/, () => `file:${location}`) : file;
+  }
   if (file && isReadOnly(name, options)) checkReadable(file);
   else if (file) checkWritable(file, options);
   return new LocalConnection(name, options);
@@ -117,10 +108,15 @@ export function open(name, options) {
   return new StoreConnection(store, { ...options, readOnly: isReadOnly(name, options) });
 }
 
-/** @param {Connection} source @param {string} name @returns {number} the number of pages */
+/**
+ * A new file stays at its path, where the app can list and prune it.
+ * @param {Connection} source @param {string} name @returns {number} the number of pages
+ */
 export function backUp(source, name, from = "main", to = "main") {
   const target =
-    source instanceof StoreConnection ? new LocalConnection(":memory:") : openLocal(name, {});
+    source instanceof StoreConnection
+      ? new LocalConnection(":memory:")
+      : openLocal(name, {}, false);
   try {
     return source.copyTo(target, from, to);
   } finally {
