@@ -177,9 +177,10 @@ async function runCommand() {
   const shown = words.slice(0, 3).join(" ");
   const isScheduled = words[0] === "scheduled" && settings().worker;
   task.isCommand = !isScheduled;
+  task.isCompanion = process.env.SKEP_COMPANION === "1";
   watchRejections(throwRejection);
   // Like a container's first process, a command without a listener has its grace period to finish.
-  watchStop(() => isFromShell && process.exit(143));
+  watchStop(() => (isFromShell || task.isCompanion) && process.exit(143));
   if (isScheduled) {
     await runScheduled((await startServer()).default, words[1]);
     serving?.unref();

@@ -219,6 +219,8 @@ fn a_server_is_one_program_with_websockets_and_sigterm_in_javascript() -> Result
     }
     assert_eq!([server.get("/own-destroy")?, server.get("/history")?], ["unread", "destroyed"]);
     assert_eq!([server.get("/copied")?, server.get("/foreign-then")?], ["hex,hex", "sent"]);
+    assert_eq!(http::get(port, "/late-status")?.status, 201);
+    assert_eq!(server.get("/own-late-status")?, "201");
     // One refused allocation fails alone, but a full memory ends the task.
     assert_eq!((http::get(port, "/huge")?.status, server.get("/count")?.as_str()), (500, "1"));
     assert_eq!(http::get(port, "/leak")?.status, 500);
@@ -238,6 +240,41 @@ fn a_server_is_one_program_with_websockets_and_sigterm_in_javascript() -> Result
     }
     check_one_memory(&server)?;
     check_stop(&server)
+}
+
+#[test]
+fn a_server_keeps_its_options_and_a_companion_serves_in_javascript() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    add_interpreter(&daemon, "JavaScript")?;
+    let server = Server::create(&daemon, "options", "")?;
+    let refused = shell(&daemon, "! skep run --rm app:1 node server.js 2>&1")?;
+    ensure!(refused.contains("is a server"), "{refused}");
+    let port = free_port()?;
+    let create = format!(
+        "skep service create --name api -p {port}:3000 -e SKEP_COMPANION=1 \
+         --stop-grace-period 1h --update-monitor 1ms app:1 node server.js"
+    );
+    shell(&daemon, &create)?;
+    let companion = Server { daemon: &daemon, name: "api", port };
+    companion.logged("listening", 1)?;
+    for server in [&server, &companion] {
+        for (headers, status, body) in [
+            ("Authorization: a\r\nAuthorization: b\r\n", "HTTP/1.1 200", "request a, b: data"),
+            ("Authorization: a\r\nExpect: 100-continue\r\n", "HTTP/1.1 200", "checked a: data"),
+            ("Expect: 100-continue\r\n", "HTTP/1.1 401", ""),
+            ("Expect: more\r\n", "HTTP/1.1 417", ""),
+        ] {
+            let headers = format!("{headers}Content-Length: 4\r\nConnection: close\r\n");
+            let (mut stream, mut text) = (server.begin("POST /", &headers)?, String::new());
+            if !body.is_empty() {
+                stream.write_all(b"data")?;
+            }
+            stream.read_to_string(&mut text)?;
+            ensure!(text.contains(status) && text.contains(body), "{headers}: {text}");
+        }
+    }
+    // It ends at SIGTERM, long before its grace period.
+    companion.update("")
 }
 
 #[test]

@@ -5,7 +5,7 @@ import { STATUS_CODES } from "unenv/node/internal/http/constants";
 import { coded } from "./errors.js";
 import { Reader, UPGRADED, WITH_BODY } from "./http1.js";
 import { ABORT, IncomingMessage } from "./messages.js";
-import { emit, OPTIONS, ServerResponse, serving } from "./server.js";
+import { emit, eventOf, OPTIONS, ServerResponse, serving } from "./server.js";
 
 /** A client that sends more requests than this without reading has to wait. */
 const PIPELINED_MAX = 64;
@@ -108,20 +108,13 @@ class Connection {
   /** @param {any} request @param {any} response */
   #dispatch(request, response) {
     const server = this.#server;
-    const { expect, host } = request.headers;
-    const isCurrent = request.httpVersion === "1.1";
-    if (isCurrent && host === undefined && server[OPTIONS].requireHostHeader !== false)
+    const lacksHost = request.httpVersion === "1.1" && request.headers.host === undefined;
+    if (lacksHost && server[OPTIONS].requireHostHeader !== false)
       return void response.writeHead(400, { Connection: "close" }).end();
-    if (isCurrent && expect !== undefined) {
-      if (!/\b100-continue\b/i.test(expect))
-        return void (
-          server.emit("checkExpectation", request, response) || response.writeHead(417).end()
-        );
-      if (server.emit("checkContinue", request, response)) return;
-      response.writeContinue();
-    }
-    if (server !== serving) return void server.emit("request", request, response);
-    emit(server, "request", [request, response], (error) => {
+    const event = eventOf(server, request, response);
+    if (!event) return;
+    if (server !== serving) return void server.emit(event, request, response);
+    emit(server, event, [request, response], (error) => {
       console.error(error);
       if (!response.headersSent) response.writeHead(500).end();
       else if (!response.finished) response.destroy();

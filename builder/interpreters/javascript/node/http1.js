@@ -70,7 +70,7 @@ class StrictParser extends HTTPParser {
 }
 
 /** @param {Record<string, any>} fields @param {string[]} raw @param {boolean} [joinsAll] */
-function addFields(fields, raw, joinsAll) {
+export function addFields(fields, raw, joinsAll) {
   for (let at = 0; at < raw.length; at += 2)
     addField(fields, raw[at].toLowerCase(), raw[at + 1], joinsAll);
 }

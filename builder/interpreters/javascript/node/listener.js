@@ -26,8 +26,11 @@ export const UNTRACK = Symbol("untrack");
 
 export const LOOPBACK = /^(localhost\.?|127(\.\d+){3}|0\.0\.0\.0|\[?::1?\]?)$/i;
 
-/** Only a command lives for its sockets. Any other task lives for its requests. */
-export const task = { isCommand: false };
+/**
+ * Only a command lives for its sockets. Any other task lives for its requests. A companion is a
+ * command that the project starts beside its server.
+ */
+export const task = { isCommand: false, isCompanion: false };
 
 /**
  * The port of the task's handler and the paths of Unix sockets, which have no socket of their own.

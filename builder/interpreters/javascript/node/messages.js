@@ -21,6 +21,7 @@ const SINGLE =
 const DEFAULTED = ["connection", "content-length", "date", "transfer-encoding"];
 export const START = Symbol("start");
 export const ABORT = Symbol("abort");
+export const FEED = Symbol("feed");
 export const DISCARD = Symbol("discard");
 /** A message itself, until something uses it as a stream. */
 export const UNOPENED = Symbol("unopened");
@@ -116,6 +117,11 @@ export class IncomingMessage extends base(Readable, EventEmitter) {
     this[UNOPENED] = undefined;
     Reflect.apply(Readable, this, []);
     return Object.assign(/** @type {any} */ (this)._readableState, this.#history);
+  }
+
+  /** For a subclass, whose constructor gets only the socket. @param {Source} source */
+  [FEED](source) {
+    this.#source = source;
   }
 
   get headersDistinct() {

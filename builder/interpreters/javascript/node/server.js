@@ -13,7 +13,7 @@ import { ALIAS, BIND, CONNECTIONS, KEEPS_ALIVE, LOOPBACK, task, UNTRACK } from "
 import { Server as SocketServer } from "./listener.js";
 import { ABORT, addHeaders, ATTACH, DISCARD, FIRST_LINE, HEAD, headerList } from "./messages.js";
 import { IncomingMessage, OutgoingMessage, requireUnsent, Socket, START } from "./messages.js";
-import { UNOPENED, validateValue } from "./messages.js";
+import { FEED, UNOPENED, validateValue } from "./messages.js";
 
 /** @import { IncomingRequest, Reply, Source } from "../host/http.js" */
 
@@ -28,6 +28,9 @@ const FAIL = Symbol("fail");
 export const OPTIONS = Symbol("options");
 /** On a request: takes the error of a server's asynchronous listener. */
 const REJECTED = Symbol("rejected");
+/** On a response: what `writeHead` has fixed. Later changes of the public properties are not sent. */
+const STATUS = Symbol("status");
+const REASON = Symbol("reason");
 
 /** @type {Server | undefined} the one that gets the task's requests */
 export let serving;
@@ -93,12 +96,14 @@ export class ServerResponse extends OutgoingMessage {
   writeHead(given, message, headers = typeof message === "string" ? undefined : message) {
     requireUnsent(this, "write");
     const status = given | 0;
-    if (status < (this.socket instanceof Socket ? 200 : 100) || status > 999)
+    const isForHost = this.socket instanceof Socket;
+    if (status < (isForHost ? 200 : 100) || status > 999)
       throw coded("ERR_HTTP_INVALID_STATUS_CODE", `Invalid status code: ${given}`, RangeError);
-    this.statusCode = status;
+    this.statusCode = this[STATUS] = status;
     if (typeof message === "string") this.statusMessage = message;
     if (this.statusMessage) validateValue("", this.statusMessage, "statusMessage");
     else this.statusMessage = STATUS_CODES[status] ?? "unknown";
+    if (!isForHost) this[REASON] = this.statusMessage;
     if (headers) addHeaders(this, headers);
     if (status < 200 || status === 204 || status === 304) this._hasBody = false;
     this[HEAD] = true;
@@ -109,7 +114,7 @@ export class ServerResponse extends OutgoingMessage {
     this.writeHead(this.statusCode);
   }
   [FIRST_LINE]() {
-    return `HTTP/1.1 ${this.statusCode} ${this.statusMessage}`;
+    return `HTTP/1.1 ${this[STATUS] ?? this.statusCode} ${this[REASON] ?? this.statusMessage}`;
   }
 
   /** @param {() => void} [done] */
@@ -225,7 +230,7 @@ export class Server extends SocketServer {
   /** A command with nothing to do but serve is a mistake, which `awaitsClients` finds. */
   [KEEPS_ALIVE](/** @type {string | number} */ name) {
     if (typeof name === "string" || name === 0) named.delete(this);
-    else if (task.isCommand) named.add(this);
+    else if (task.isCommand && !task.isCompanion) named.add(this);
     return task.isCommand && !named.has(this);
   }
 
@@ -303,7 +308,8 @@ export function dispatch(incoming) {
 function dispatchUpgrade(server, incoming, headers) {
   return new Promise((resolve, reject) => {
     const socket = new (require("./upgrade.js").UpgradeSocket)(incoming, resolve);
-    const request = Object.assign(requestOf(socket, incoming, headers, EMPTY), { upgrade: true });
+    const request = requestOf(server[OPTIONS], socket, incoming, headers, EMPTY);
+    request.upgrade = true;
     socket.on("close", track(server, socket, incoming.number));
     const fail = (/** @type {unknown} */ error) => {
       if (socket.bytesWritten > 0) console.error(error);
@@ -314,9 +320,30 @@ function dispatchUpgrade(server, incoming, headers) {
   });
 }
 
-/** @param {any} socket @param {IncomingRequest} incoming @param {string[]} raw @param {Source} body */
-function requestOf(socket, { method, path: url, scheme }, raw, body) {
-  const request = new ServerRequest(socket, body, raw);
+/** @param {Record<string, any>} options @param {any} socket @param {Source} body @param {string[]} raw @returns {ServerRequest} */
+function customRequest(options, socket, body, raw) {
+  const request = new (options.IncomingMessage ?? ServerRequest)(socket);
+  request[FEED](body);
+  Object.assign(request, {
+    rawHeaders: raw,
+    [FAIL]: reportError,
+    _consuming: false,
+    _dumped: false,
+  });
+  if (request.emit === EventEmitter.prototype.emit) request.emit = emitGuarded;
+  require("./http1.js").addFields(request.headers, raw, options.joinDuplicateHeaders);
+  return request;
+}
+
+/**
+ * @param {Record<string, any>} options the server's @param {any} socket
+ * @param {IncomingRequest} incoming @param {string[]} raw @param {Source} body
+ */
+function requestOf(options, socket, { method, path: url, scheme }, raw, body) {
+  const request =
+    options.IncomingMessage || options.joinDuplicateHeaders
+      ? customRequest(options, socket, body, raw)
+      : new ServerRequest(socket, body, raw);
   const { headers } = request;
   request.method = method;
   request.url = url;
@@ -327,6 +354,19 @@ function requestOf(socket, { method, path: url, scheme }, raw, body) {
   if (headers["content-type"] && !headers["content-length"] && method !== "GET")
     headers["transfer-encoding"] = "chunked";
   return request;
+}
+
+/**
+ * The event for a request. Responds to its header `Expect`, unless a listener will.
+ * @param {Server} server @param {IncomingMessage} request @param {ServerResponse} response
+ */
+export function eventOf(server, { headers: { expect }, httpVersion }, response) {
+  if (expect === undefined || httpVersion !== "1.1") return "request";
+  const event = /\b100-continue\b/i.test(expect) ? "checkContinue" : "checkExpectation";
+  if (server.listenerCount(event) > 0) return event;
+  if (event === "checkExpectation") return void response.writeHead(417).end();
+  response.writeContinue();
+  return "request";
 }
 
 /**
@@ -363,9 +403,11 @@ function dismiss(request) {
  */
 function dispatchRequest(server, incoming, headers, body) {
   const socket = new Socket();
-  const request = requestOf(socket, incoming, headers, body);
+  const options = server[OPTIONS];
+  const request = requestOf(options, socket, incoming, headers, body);
   if (body === incoming) incoming.retain();
-  const response = new ServerResponse(request);
+  /** @type {ServerResponse} */
+  const response = new (options.ServerResponse ?? ServerResponse)(request);
   response.socket = socket.on("close", closeResponse);
   response.socket._httpMessage = response;
   const untrack = track(server, socket, incoming.number);
@@ -376,7 +418,7 @@ function dispatchRequest(server, incoming, headers, body) {
   /** @type {((error: unknown) => void) | undefined} */
   let reject;
   response[START] = (content) => {
-    const status = response.statusCode;
+    const status = response[STATUS] ?? response.statusCode;
     const isEmpty =
       (incoming.method === "HEAD" || status === 204 || status === 304) &&
       content instanceof Uint8Array;
@@ -397,7 +439,9 @@ function dispatchRequest(server, incoming, headers, body) {
   });
   request[FAIL] = (error) =>
     response.finished || response.destroyed ? console.error(error) : response.destroy(error);
-  emit(server, "request", [request, response], request[FAIL]);
+  const event =
+    request.headers.expect === undefined ? "request" : eventOf(server, request, response);
+  if (event) emit(server, event, [request, response], request[FAIL]);
   if (reply && (!reply.body || reply.body instanceof Uint8Array)) return reply;
   return new Promise((succeed, fail) => {
     resolve = succeed;

@@ -85,6 +85,11 @@ const server = http.createServer(async (request, response) => {
       Promise.prototype.then = then;
       return response.end("sent");
     }
+    case "/late-status":
+      response.writeHead(201).statusCode = 500;
+      return response.end();
+    case "/own-late-status":
+      return response.end(String((await fetch("http://localhost:3000/late-status")).status));
     case "/own":
       return response.end(await (await fetch("http://localhost:3000/echo")).text());
     case "/huge":
