@@ -42,12 +42,14 @@ pub(super) struct Server {
     pub(super) skipped: Vec<String>,
     /// Why the line is not understood, if the app is only one that it mentions.
     pub(super) doubt: Option<String>,
+    /// Whether the line names a server such as gunicorn, and not a framework's own.
+    pub(super) is_dedicated: bool,
 }
 
 impl Server {
     pub(super) fn new(app: App, unused: Vec<String>) -> Self {
-        let (options, variables, earlier, skipped) = Default::default();
-        Self { app, options, variables, unused, earlier, skipped, doubt: None }
+        let (options, variables, earlier, skipped, is_dedicated) = Default::default();
+        Self { app, options, variables, unused, earlier, skipped, doubt: None, is_dedicated }
     }
 }
 

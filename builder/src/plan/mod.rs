@@ -115,6 +115,8 @@ pub(crate) struct PythonApp {
     pub(crate) has_static_root: bool,
     /// It declares a package.
     pub(crate) has_metadata: bool,
+    /// Its command names a server that would not load Flask's env files.
+    pub(crate) skips_env_files: bool,
     /// The modules that its code imports and Python no longer has.
     pub(crate) removed_imports: Vec<&'static str>,
     /// The minor version of Python that it declares, if the interpreter's is newer.
@@ -186,6 +188,7 @@ pub(crate) fn decide(
                 home: None,
                 has_static_root: python::has_static_root(facts, &entry.root),
                 has_metadata: requirements::has_metadata(facts, &entry.root),
+                skips_env_files: matches!(&project.web, Some((Ok(it), _)) if it.is_dedicated),
                 removed_imports: python::removed_imports(facts, &entry.root),
                 older_python: settings::declared_python(facts, &entry.root),
                 translations: translations::find(facts, &files, report),

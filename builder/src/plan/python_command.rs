@@ -109,7 +109,7 @@ pub(super) fn served(facts: &Facts, step: &Step) -> Option<Result<Server, String
                 if *name == "gunicorn" && has_default && !is_named {
                     server.unused.push(GUNICORN_SETTINGS.to_owned());
                 }
-                server
+                Server { is_dedicated: true, ..server }
             })
         }
         (Form::Script | Form::Module, ["flask", rest @ ..]) if rest.contains(&"run") => {

@@ -185,6 +185,27 @@ fn runservers_static_files_are_served_in_python() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn flasks_env_files_are_loaded_before_the_import_in_python() -> Result<()> {
+    let (daemon, port) = (with_interpreter("Python")?, free_port()?);
+    let app = "import os, flask\napp = flask.Flask(__name__)\n\
+        text = f'{[os.environ.get(name) for name in \"ABC\"]} {app.debug}'\n\
+        app.get('/')(lambda: text)";
+    let files = [
+        ("app.py", app),
+        ("requirements.txt", "flask\npython-dotenv"),
+        (".flaskenv", "A=public\nB=public\nFLASK_DEBUG=1"),
+    ];
+    write(&daemon, "shop", &files)?;
+    let script = format!(
+        "skep build -t app:1 shop; printf 'B=private\\nC=private' | skep secret create env -
+         skep service create --name app -p {port}:80 -e C=own --secret source=env,target=/app/.env app:1"
+    );
+    shell(&daemon, &script)?;
+    assert_eq!(http::get(port, "/")?.body, "['public', 'private', 'own'] False");
+    Ok(())
+}
+
 const DJANGO: [(&str, &str); 8] = [
     ("Procfile", "web: python manage.py migrate && python manage.py collectstatic && shop"),
     // That MarkupSafe has no wheel for the node's Python.

@@ -110,6 +110,7 @@ fn settings(app: &PythonApp) -> String {
     let mut settings = serde_json::json!({
         "app": name, "launcher": launcher, "root": root,
         "workers": server.workers, "timeout": server.timeout_seconds,
+        "skips_env_files": app.skips_env_files,
         // Tells the shell that the interpreter starts in the shell's directory.
         "follows_shell": true,
     });

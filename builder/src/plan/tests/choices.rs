@@ -42,6 +42,20 @@ fn runserver_keeps_its_static_files() {
 }
 
 #[test]
+fn only_a_dedicated_server_skips_flasks_env_files() {
+    let files = "app.py>app = 1|requirements.txt>flask";
+    for (procfile, expected) in [
+        ("", false),
+        ("|Procfile>web: flask run", false),
+        ("|Procfile>web: gunicorn app:app", true),
+    ] {
+        let (plan, _) = plan_in(project(&format!("{files}{procfile}")).path(), "");
+        let is_right = matches!(plan, Ok(Plan::Python(app, _)) if app.skips_env_files == expected);
+        assert!(is_right, "{procfile}");
+    }
+}
+
+#[test]
 fn sql_migrations_run_in_a_task_or_get_their_command() {
     for (packages, line, runs) in [
         ("@prisma/client @prisma/adapter-pg", "prisma migrate deploy", true),

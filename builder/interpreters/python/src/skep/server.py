@@ -3,7 +3,9 @@
 import ast
 import asyncio
 import gc
+import importlib.util
 import itertools
+import os
 import pkgutil
 import sys
 import traceback
@@ -14,6 +16,8 @@ from .exchange import Exchange
 from .loop import Loop
 
 LOAD_PATH = "/.well-known/skep/load"
+# Skep never turns on Flask's debug mode, which a file for development may ask for.
+DEBUG_VARIABLES = ("FLASK_DEBUG", "FLASK_ENV")
 
 app: Any = None
 
@@ -65,6 +69,22 @@ def resolve(entry: str) -> Any:
     return found(*positional, **named)
 
 
+def load_flasks_env_files() -> None:
+    """Does what `flask run` does before it imports the app. A variable that is set already wins."""
+    is_wanted = os.environ.get("FLASK_SKIP_DOTENV", "").lower() in ("", "0", "false", "no")
+    if not is_wanted or compat.settings().get("skips_env_files") or not importlib.util.find_spec("flask"):
+        return
+    try:
+        from dotenv import dotenv_values, find_dotenv
+    except ImportError:
+        return
+    paths = filter(None, (find_dotenv(name, usecwd=True) for name in (".flaskenv", ".env")))
+    values = {name: value for path in paths for name, value in dotenv_values(path).items()}
+    for name, value in values.items():
+        if value is not None and name not in DEBUG_VARIABLES:
+            os.environ.setdefault(name, value)
+
+
 def load() -> Any:
     compat.start()
     entry, launcher = compat.settings()["app"], compat.settings()["launcher"]
@@ -80,6 +100,8 @@ def load() -> Any:
         if launcher:
             entry = launch.app_of(launcher, entry)
             asyncio.set_event_loop(loop := Loop())
+        else:
+            load_flasks_env_files()
         loaded = resolve(entry) if isinstance(entry, str) else entry
     finally:
         gc.freeze()
