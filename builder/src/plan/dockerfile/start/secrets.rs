@@ -6,7 +6,9 @@ use super::{Planner, Start};
 use crate::diagnostics::{Origin, Report};
 use crate::plan::dockerfile::Base;
 use crate::plan::dockerfile::files::{Context, VIPER_ENV};
+use crate::plan::dockerfile::member::STANDALONE;
 use crate::plan::env_templates::only_names;
+use crate::plan::framework;
 use crate::plan::stack::withheld;
 
 const ENV_FILE: &str = ".env";
@@ -66,7 +68,12 @@ impl Planner<'_> {
             {
                 start.moved.entry(name).or_insert(value);
             }
-            start.launch.secrets.push((name, target));
+            // Next.js's server starts in its own directory, unless the image has nothing else.
+            let is_next =
+                framework::find(self.facts).is_some_and(|it| it.0.entry.starts_with(STANDALONE));
+            let inner = home.join(STANDALONE).join(file).display().to_string();
+            start.launch.secrets.push((name.clone(), target));
+            start.launch.secrets.extend((is_whole && is_next).then_some((name, inner)));
         }
     }
 }
