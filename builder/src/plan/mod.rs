@@ -164,7 +164,7 @@ pub(crate) fn decide(
     report.choose("project", &description, &origin);
     let processes = Processes::of(&project, &kind, report);
     let options = processes::options(&project, &kind, report);
-    processes.compare(request.services, report);
+    processes.compare(request, report);
     settings::check(&project, &kind, processes.worker.as_ref(), report);
     guesses::record(&project, (&kind, &origin), report);
     let plan = match kind {

@@ -13,7 +13,7 @@ use super::launch::{self, Server, Step};
 use super::project::{Project, RELEASE, WEB};
 use super::python::Entry;
 use super::worker::Worker;
-use super::{Service, python_command};
+use super::{Request, python_command};
 use crate::diagnostics::{Effect, Origin, Report};
 
 /// The service of a program that serves nothing.
@@ -134,7 +134,11 @@ impl Processes {
     }
 
     /// Reports each process and variable, with a warning if the stack's `services` lack it.
-    pub(super) fn compare(&self, services: &[Service], report: &mut Report) {
+    pub(super) fn compare(
+        &self,
+        Request { services, start, .. }: Request<'_>,
+        report: &mut Report,
+    ) {
         for Process { name, words, role, commands, origin } in &self.others {
             let own = services.iter().find(|it| it.name == *name || commands.contains(&it.command));
             let text = match (own, role) {
@@ -150,6 +154,8 @@ impl Processes {
                     "does not run, because it may be a one-off task; \
                      to keep it running, call it `{name}-worker`"
                 ),
+                // The plan of its command has named the reason.
+                _ if start.is_some_and(|it| it.is_generated) => continue,
                 _ => "does not run, because no service has its name or command".to_owned(),
             };
             report.skip(origin, format!("`{name}` {text}"));

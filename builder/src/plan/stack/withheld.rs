@@ -121,7 +121,9 @@ fn words(facts: &Facts, language: &Language) -> BTreeSet<String> {
         } else if ["dj_database_url", "env.db("].iter().any(|it| text.contains(it)) {
             text += " DATABASE_URL";
         }
-        if lists(path) || ["env", "config"].iter().any(|it| text.to_lowercase().contains(it)) {
+        if lists(path)
+            || ["env", "config", "settings"].iter().any(|it| text.to_lowercase().contains(it))
+        {
             all.extend(
                 text.split(|it: char| !it.is_alphanumeric() && it != '_').map(str::to_owned),
             );

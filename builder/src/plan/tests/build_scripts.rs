@@ -60,7 +60,7 @@ fn a_framework_runs_the_server_that_its_build_writes() {
 #[test]
 fn start_names_a_source_an_output_or_a_command_of_a_package() {
     let serve = "node_modules/.bin/react-router-serve ./build/a.js: built";
-    let fastify = "node_modules/.bin/fastify start -l info a.js: not built";
+    let fastify = "node_modules/.bin/fastify start -l info -p 80 a.js: not built";
     for (build, start, dependency, target, expected) in [
         ("", "node dist/a.js", "hono", "", "src/a.ts: not built"),
         ("tsc", "node dist/a", "hono", "", "dist/a.js: built, or else src/a.ts"),

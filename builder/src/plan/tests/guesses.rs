@@ -23,7 +23,7 @@ fn an_entry_point_is_a_guess_unless_it_is_named() {
 fn a_step_that_does_not_run_is_recorded_with_its_line() {
     for (files, expected) in [
         ("", ""),
-        ("Procfile>web: python seed.py && gunicorn app:app", "Procfile:1"),
+        ("Procfile>web: make seed && gunicorn app:app", "Procfile:1"),
         ("Dockerfile>RUN flask db upgrade", "Dockerfile"),
     ] {
         let (_, report) = plan_in(project(&format!("app.py>app = 1|seed.py>|{files}")).path(), "");

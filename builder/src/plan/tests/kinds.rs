@@ -85,7 +85,7 @@ fn the_files_and_the_target_select_a_python_app() {
         ("b/manage.py>|b/s/asgi.py>", "s.asgi:application", "`s.asgi:application` in b/"),
         ("b/manage.py>|b/s/asgi.py>app = 1", "b/s/asgi.py", "`s.asgi:app` in b/"),
         ("b/manage.py>|b/s/wsgi.py>application = 1|app.py>app = 1", "", "`app:app`"),
-        ("job.py>apple = 1\n  app = 1", "", "scripts"),
+        ("job.py>apple = 1\n  app = 1", "python:", "scripts"),
         ("job.py>|package.json>{}", "", "error"),
         ("job.py>|package.json>{}|server.js>", "server.js", "JavaScript"),
         ("job.py>|app.py>app = 1", "job.py", "scripts"),

@@ -62,29 +62,20 @@ fn each_line_of_a_python_project_runs_or_is_named() {
 fn a_build_and_a_migration_replace_the_commands_before_the_server() {
     let django =
         "manage.py>import django|shop/wsgi.py>application = 1|shop/settings.py>STATIC_ROOT = 1";
-    let lines = "web: ./manage.py migrate && ./manage.py collectstatic && gunicorn shop.wsgi";
-    for (procfile, migration) in [
-        (lines.to_owned(), "migrate: python manage.py migrate (Procfile:1)"),
-        (
-            format!("{lines}\nrelease: ./manage.py migrate; ./manage.py collectstatic"),
-            "release: python manage.py migrate (Procfile:2)",
-        ),
+    let steps = "./manage.py migrate && ./manage.py collectstatic";
+    for (procfile, expected) in [
+        (format!("web: {steps} && gunicorn shop.wsgi"), "migrate"),
+        (format!("web: {steps} && gunicorn shop.wsgi\nrelease: {steps}"), "release"),
+        ("web: ls /data/a && ./manage.py migrate; gunicorn shop.wsgi".to_owned(), ""),
+        ("release: ./manage.py collectstatic".to_owned(), ""),
     ] {
-        let text = summary(project(&format!("{django}|Procfile>{procfile}")).path());
-        assert_eq!(Vec::from_iter(text.lines().skip(1)), [format!("migration: {migration}")]);
-    }
-    for (before, runs) in [
-        ("test -f /data/a &&", false),
-        ("ls /data/a && echo resetting &&", false),
-        ("python is_fresh.py && mkdir -p a &&", false),
-        ("mkdir /data/lock &&", false),
-        ("python banner.py;", true),
-        ("mkdir -p a && ./manage.py makemigrations &&", true),
-    ] {
-        let line = format!("web: {before} ./manage.py migrate shop zero; gunicorn shop.wsgi");
-        let text = summary(project(&format!("{django}|Procfile>{line}")).path());
-        let found = (text.contains("migration: "), text.contains("migrate shop` does not run"));
-        assert_eq!(found, (runs, !runs), "{text}");
+        let project = project(&format!("{django}|Procfile>{procfile}"));
+        let mut all = adapted(project.path(), "", &mut Report::default()).unwrap().0.services;
+        all.remove("web");
+        assert!(all.values().all(|it| it.command == ["python", "manage.py", "migrate"]));
+        assert_eq!(Vec::from_iter(all.into_keys()).join(" "), expected, "{procfile}");
+        let needs_migrations = plan_in(project.path(), "").1.guesses.needs_migrations;
+        assert_eq!(needs_migrations, expected.is_empty(), "{procfile}");
     }
 }
 
@@ -103,7 +94,7 @@ fn a_program_that_starts_a_server_is_launched() {
         ("app.py>import flask\napp = 1\nif a:\n  app.run()", "", ""),
         ("app.py>import flask\napp = 1\nif __name__ == '__main__': app.run()", "", ""),
         ("app.py>import flask\napp = 1\n'''\napp.run()\n'''", "", ""),
-        ("main.py>def main(): app.run()", "", ""),
+        ("main.py>def main(): app.run()", "python:", ""),
         ("a/__main__.py>uvicorn.run(1)|Procfile>web: python -m a", "", "python -m a"),
         (&format!("{script}uvicorn.run(1)"), "", "shop"),
         (script, "shop serve", "shop serve"),

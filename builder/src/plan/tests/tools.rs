@@ -33,15 +33,21 @@ fn a_script_gets_its_env_file_and_the_development_package_of_its_command() {
     ] {
         let (app, _) = app(&json!({ "job": script }));
         assert_eq!(app.scripts.get("job").map(|it| it.join(" ")).unwrap_or_default(), words);
-        assert_eq!(app.dependencies.join(" "), packages, "{script}");
+        // Unlike the others, it is named like no tool, so every image has it.
+        let mut others = app.dependencies.clone();
+        others.retain(|it| it != "typeorm" || packages == "typeorm");
+        assert_eq!(others.join(" "), packages, "{script}");
     }
 }
 
 #[test]
 fn a_tool_before_the_server_is_run_by_the_build_or_named() {
-    for (before, runs) in
-        [("sass a:b", true), ("sass --watch a:b", false), ("sass $A", false), ("lessc a b", false)]
-    {
+    for (before, runs) in [
+        ("sass a:b", true),
+        ("sass --watch a:b", false),
+        ("sass $(ls)", false),
+        ("lessc a b", false),
+    ] {
         let (app, report) = app(&json!({ "start": format!("{before} && node app.js") }));
         assert_eq!(app.options.generators.len(), usize::from(runs), "{before}");
         assert_eq!(report.messages().concat().contains("does not run"), !runs, "{before}");

@@ -89,6 +89,7 @@ pub(crate) struct Start {
     /// No Dockerfile's stage is copied for the build.
     pub(crate) is_in_place: bool,
     pub(in crate::plan) has_command: bool,
+    pub(in crate::plan) is_generated: bool,
     /// It is the service `web` of a generated compose file, and has no program of its own.
     pub(in crate::plan) must_serve: bool,
     /// The variables of the steps that the build takes over.
@@ -227,8 +228,9 @@ pub(crate) fn decide(
         if start.app.is_some() || planner.usual_app().is_some() {
             planner.add_secrets(context, &mut start, report);
         }
+        start.is_generated = service.is_generated;
         start.must_serve = is_in_place && service.is_generated && service.is_reached;
-        start.must_serve &= start.launch.command.is_empty();
+        start.must_serve &= start.launch.command.is_empty() && layout.target.1.is_empty();
         if service.is_line() || (is_in_place && !layout.target.1.is_empty()) {
             // The image is that of all lines, or of the target.
             start.app = None;
@@ -334,6 +336,11 @@ impl Planner<'_> {
         if self.is_assumed && self.layout.base == Base::Python {
             start.take_variables(&start.launch.variables.clone());
         }
+        // A JavaScript server has it from its interpreter.
+        let lacks_port = self.layout.base == Base::Python || !start.launch.command.is_empty();
+        if self.is_assumed && self.service.is_reached && start.has_command && lacks_port {
+            start.launch.variables.entry(PORT.0.to_owned()).or_insert_with(|| PORT.1.to_owned());
+        }
         if self.service.is_release() {
             self.end_release(main.filter(|_| is_certain), &inherited, &mut start.launch);
         }
@@ -382,7 +389,7 @@ impl Planner<'_> {
             Some(App::Python(entry)) => entry.root,
             _ => step.directory.clone(),
         };
-        match (server, self.command(&plain, &root)) {
+        match (server, self.command_and_unused(&plain, &root)) {
             (_, Err(reason)) if is_line => {
                 let text = format!("`{}` does not run: {reason}", self.service.name);
                 report.unknown(&origin, text, tools::advice(&step).unwrap_or(NOT_RUN).required());
@@ -392,7 +399,10 @@ impl Planner<'_> {
             {
                 start.line = Some((line, origin.clone()));
             }
-            (_, Ok(command)) if !self.is_flask_server(&step) => {
+            (_, Ok((command, unused))) if !self.is_flask_server(&step) => {
+                if is_line {
+                    processes::list_unused(&unused, &origin, report);
+                }
                 report.choose("command", step.shown(), &origin);
                 start.launch.command = command;
                 match self.layout.base {
@@ -513,15 +523,23 @@ impl Planner<'_> {
     }
 
     fn command(&self, step: &Step, root: &str) -> Result<Vec<String>, String> {
+        Ok(self.command_and_unused(step, root)?.0)
+    }
+
+    fn command_and_unused(
+        &self,
+        step: &Step,
+        root: &str,
+    ) -> Result<(Vec<String>, Vec<String>), String> {
         if step.words.iter().any(|word| word.is_expanded) {
             return Err(format!("an argument of `{}` needs a shell", step.shown()));
         }
-        let (mut words, _) = match self.layout.base {
+        let (mut words, unused) = match self.layout.base {
             Base::Python => python_command::command(self.facts, root, step)?,
             _ => javascript::command(self.facts, step)?,
         };
         relocate(&mut words, &self.layout.home);
-        Ok(words)
+        Ok((words, unused))
     }
 }
 
