@@ -35,11 +35,14 @@ pub(super) struct Server {
     pub(super) unused: Vec<String>,
     /// The part of its program that does not run.
     pub(super) skipped: Option<String>,
+    /// Whether the line names a server such as gunicorn, and not a framework's own.
+    pub(super) is_dedicated: bool,
 }
 
 impl Server {
     pub(super) fn new(app: App, unused: Vec<String>) -> Self {
-        Self { app, options: Options::default(), variables: Vec::new(), unused, skipped: None }
+        let (options, variables, skipped, is_dedicated) = Default::default();
+        Self { app, options, variables, unused, skipped, is_dedicated }
     }
 }
 
