@@ -17,7 +17,6 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-pub(super) use self::outputs::suggests_settings;
 use super::unreadable;
 use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::facts::{Entry, Facts, Kind};

@@ -36,6 +36,11 @@ pub(crate) fn of(
     let project = Project::new(facts, Request { target, ..Request::default() });
     let kind = kind::decide(&project, &mut Report::default()).ok()?.map(|it| it.0);
     let is_worker = project.wrangler.as_ref().is_some_and(|it| it.main(facts).is_some());
+    if is_worker && service.is_generated && service.is_reached && facts.has_file(".env") {
+        let text =
+            "a Worker does not read this file; give it variables or secrets in a compose file";
+        report.warn(&Origin::file(".env"), text);
+    }
     let is_own = service.has_command();
     let is_read = service.is_indirect() && (target.is_empty() || service.is_generated);
     let app = if let Some(Kind::App(app)) = &kind { Some(app) } else { None };

@@ -73,13 +73,10 @@ pub(super) fn local_rule<'a>(
 
 fn is_compiled(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
-    let (_, extension) = name.rsplit_once('.').unwrap_or_default();
-    OUTPUT_EXTENSIONS.contains(&extension)
-        || (SCRIPT_EXTENSIONS.contains(&extension) && !suggests_settings(&name))
-}
-
-pub(in crate::plan) fn suggests_settings(name: &str) -> bool {
-    name.to_lowercase().split(|it: char| !it.is_alphabetic()).any(|word| {
+    let (stem, extension) = name.rsplit_once('.').unwrap_or_default();
+    let is_settings = stem.split(|it: char| !it.is_alphabetic()).any(|word| {
         SETTINGS_WORDS.iter().any(|ending| word.trim_end_matches('s').ends_with(ending))
-    })
+    });
+    OUTPUT_EXTENSIONS.contains(&extension)
+        || (SCRIPT_EXTENSIONS.contains(&extension) && !is_settings)
 }

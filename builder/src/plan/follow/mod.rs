@@ -16,6 +16,7 @@ mod commands;
 mod conditions;
 mod flow;
 mod programs;
+mod runners;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Command, End, Reader, SUCCESS, Scope, Step, Usage, is_among};
+use super::{Command, End, Reader, SUCCESS, Scope, Step, Usage, is_among, runners};
 use crate::diagnostics::Result;
 use crate::formats::normalized;
 use crate::formats::package::PACKAGE;
@@ -12,9 +12,6 @@ use crate::plan::launch::{option_names, value};
 const SHELLS: &str = "sh bash dash ash ksh zsh";
 /// With these, a package manager runs another package's script.
 const FILTERS: &str = "--filter -F --workspace -w workspace --prefix --cwd --dir -C";
-/// The options of `concurrently` that have a value.
-const RUNNER_OPTIONS: &str = "-c --prefix-colors -n --names -p --prefix -s --success -l --prefix-length \
-    -t --timestamp-format -m --max-processes --restart-tries --restart-after --hide";
 /// These succeed, and change nothing.
 pub(super) const INERT: &str = ": echo printf true umask pwd sleep";
 /// A script runs these for their effect on a machine, and not for their status.
@@ -78,11 +75,18 @@ impl Reader<'_> {
                 return self.shell((Some(name), &text), (shell, options), words, scope);
             }
         }
-        if let Some((lines, is_parallel)) = runner_lines(program, &all[1..]) {
+        let scripts =
+            self.world.package.iter().flat_map(|it| it.0.package.scripts().map(|it| it.0));
+        if let Some(lines) = runners::lines(program, &all[1..], &Vec::from_iter(scripts)) {
             self.reading.wrapper.get_or_insert((self.origin.clone(), program.to_owned()));
-            let scope = Scope { is_background: scope.is_background || is_parallel, ..scope };
-            let text = lines.join(if is_parallel { "\n" } else { " && " });
-            return self.shell((None, &text), ("sh", &[]), &[], scope);
+            for (at, (line, is_parallel)) in lines.iter().enumerate() {
+                let is_background = scope.is_background || *is_parallel;
+                let is_chained = scope.is_chained || at > 0;
+                let scope =
+                    Scope { usage: scope.usage.inner(), is_background, is_chained, ..scope };
+                self.child(scope, |it, scope| it.shell((None, line), ("sh", &[]), &[], scope))?;
+            }
+            return Ok(End::Status((scope.usage != Usage::Examined).then_some(true)));
         }
         match self.package_script(&step, scope)? {
             Some(end) => Ok(end),
@@ -225,26 +229,6 @@ impl Reader<'_> {
         });
         End::Status((!is_examined).then_some(true))
     }
-}
-
-/// The command lines of `concurrently` or `npm-run-all`, and whether they run side by side.
-fn runner_lines(program: &str, words: &[&str]) -> Option<(Vec<String>, bool)> {
-    let is_concurrently = is_among("concurrently conc", program);
-    (is_concurrently || is_among("npm-run-all run-p run-s", program)).then_some(())?;
-    let is_value = |at: usize| is_concurrently && at > 0 && is_among(RUNNER_OPTIONS, words[at - 1]);
-    let line = |word: &str| match word.split_once(':').filter(|it| is_among("npm pnpm yarn", it.0))
-    {
-        Some((_, script)) => format!("npm run {script}"),
-        None if is_concurrently => format!("({word})"),
-        None => format!("npm run {word}"),
-    };
-    let plain = (0..words.len()).filter(|at| !words[*at].starts_with('-') && !is_value(*at));
-    let group = words.iter().rposition(|it| is_among("-p --parallel -s --serial --sequential", it));
-    let is_parallel =
-        is_concurrently || program == "run-p" || group.is_some_and(|it| words[it].contains("-p"));
-    // A later group waits for the earlier ones.
-    let is_one_group = is_concurrently || group.is_none_or(|at| plain.clone().all(|it| it > at));
-    is_one_group.then(|| (plain.map(|at| line(words[at])).collect(), is_parallel))
 }
 
 /// The words after a script's name that reach the script. npm keeps the options before `--`.

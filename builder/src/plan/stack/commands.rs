@@ -112,8 +112,11 @@ pub fn apply(
         return all.for_each(|it| it.depends_on.0.retain(|it| it.service != name));
     }
     for (file, target) in std::mem::take(&mut launch.secrets) {
-        let source = if is_generated { secret_name(&file) } else { format!("{name}-dotenv") };
+        let stem = if is_generated { secret_name(&file) } else { format!("{name}-dotenv") };
         let file = context.join(file).display().to_string();
+        // The user's own compose file may define that secret in another way.
+        let is_other = |it: &Secret| is_generated && it.file != file;
+        let source = free(&stem, |it| project.secrets.get(it).is_some_and(is_other));
         project
             .secrets
             .entry(source.clone())
@@ -135,27 +138,29 @@ pub fn apply(
         _ if invoked.is_release() => name.to_owned(),
         _ => format!("{name}-migrate"),
     };
-    let free = |project: &Project, stem: &str| {
-        let mut names = [stem.to_owned()].into_iter().chain((2..).map(|at| format!("{stem}-{at}")));
-        names.find(|it| !project.services.contains_key(it)).unwrap_or_default()
+    let unused = |project: &Project, stem: &str| free(stem, |it| project.services.contains_key(it));
+    // A Procfile's `release` or the user may have stated a step already.
+    let is_stated = |step: &Launch, it: &Service| {
+        let mut variables = step.variables.iter();
+        has_option(it, "before_update")
+            && (&it.command, &it.build, &it.volumes)
+                == (&step.command, &service.build, &service.volumes)
+            && variables.all(|(name, value)| it.environment.get(name) == Some(&Some(value.clone())))
     };
-    for step in std::mem::take(&mut launch.migrations) {
-        // A Procfile's `release` or the user may have stated it already.
-        let is_same = |it: &Service| has_option(it, "before_update") && it.command == step.command;
-        if !launch.has_dockerfile && project.services.values().any(is_same) {
-            continue;
-        }
+    let (mut steps, is_assumed) = (std::mem::take(&mut launch.migrations), !launch.has_dockerfile);
+    steps.retain(|step| !(is_assumed && project.services.values().any(|it| is_stated(step, it))));
+    for step in steps {
         let mut migration = launched(as_migration(service.clone()), step);
         if is_generated {
             migration.build = service.build.clone();
         } else if migration.image.is_empty() {
             migration.image = format!("{stack}-{name}:latest").to_lowercase();
         }
-        let own = free(project, &stem);
+        let own = unused(project, &stem);
         project.services.insert(own.clone(), migration);
         service.depends_on.0.push(after(own));
     }
-    let own = if invoked.is_release() { free(project, name) } else { name.to_owned() };
+    let own = if invoked.is_release() { unused(project, name) } else { name.to_owned() };
     for other in
         project.services.values_mut().filter(|it| own != name && !has_option(it, "before_update"))
     {
@@ -165,8 +170,14 @@ pub fn apply(
     project.services.insert(own, launched(service.clone(), launch));
     (service.ports, service.restart) = (Vec::new(), "on-failure".to_owned());
     for companion in companions {
-        project.services.insert(free(project, name), launched(service.clone(), companion));
+        project.services.insert(unused(project, name), launched(service.clone(), companion));
     }
+}
+
+/// The first of `STEM`, `STEM-2` and so on that is not taken.
+fn free(stem: &str, is_taken: impl Fn(&str) -> bool) -> String {
+    let mut names = [stem.to_owned()].into_iter().chain((2..).map(|at| format!("{stem}-{at}")));
+    names.find(|it| !is_taken(it)).unwrap_or_default()
 }
 
 fn after(service: String) -> Dependency {

@@ -10,7 +10,6 @@ use crate::facts::Facts;
 use crate::formats::names;
 use crate::plan::Request;
 use crate::plan::dockerfile::HOME;
-use crate::plan::files::suggests_settings;
 use crate::plan::follow::is_among;
 use crate::plan::kind::{self, App, Kind};
 use crate::plan::project::Project;
@@ -67,7 +66,7 @@ pub(in crate::plan) const PYTHON: Language =
     Language { extensions: "py", home: HOME, manifest: "", libraries: &[], defaults: &[".env"] };
 pub(in crate::plan) const JAVASCRIPT: Language = Language {
     extensions: "cjs js jsx mjs mts ts tsx",
-    defaults: &[".env", ".env.local", ".env.production"],
+    defaults: &[".env", ".env.local", ".env.production", ".env.production.local"],
     ..PYTHON
 };
 
@@ -192,22 +191,23 @@ pub(crate) fn in_task(value: &str, directory: &str, home: &str) -> Option<String
     (!value.contains("{{")).then_some(moved)
 }
 
-/// The files that the server reads, by their paths in the project.
-pub(in crate::plan) fn files<'a>(facts: &'a Facts, language: &Language) -> Vec<&'a str> {
-    let code = code_of(facts, language);
-    let manifests =
-        text_of(facts, &|it| !language.is_interpreted() && it.ends_with(language.manifest));
-    let has_library = language.libraries.iter().any(|name| manifests.contains(name));
+/// The env files of an interpreted app, which its code, its scripts or its `command` may name. Any other
+/// withheld file stays out, because such an app often serves its own directory.
+pub(in crate::plan) fn env_files<'a>(
+    facts: &'a Facts,
+    language: &Language,
+    command: &str,
+) -> Vec<&'a str> {
+    let is_script = |it: &Path| it.ends_with("Procfile") || it.extension() == Some("sh".as_ref());
+    let lines = format!("{} {command} ", text_of(facts, &is_script));
+    let code = code_of(facts, language) + &lines.replace([' ', '\n', '=', ';', '\''], "\"");
     let is_read = |file: &&str| {
         let (directory, name) = file.rsplit_once('/').unwrap_or(("", file));
-        if !language.is_interpreted() {
-            return (has_library && language.defaults.contains(file)) || is_named(file, &code);
-        }
         let has_code = || facts.names(directory).iter().any(|it| language.has(it.as_ref()));
-        // An app may write to any other file that git ignores.
-        let is_data = EXTENSIONS.iter().any(|it| name.ends_with(it)) && !suggests_settings(name);
-        (language.defaults.contains(&name) && (directory.is_empty() || has_code()))
-            || (is_named(file, &code) && !is_data)
+        let is_usual = language.defaults.contains(&name) && (directory.is_empty() || has_code());
+        (names::is_env_file(name) || name.ends_with(".env"))
+            && !directory.split('/').any(|it| is_among("public static www", it))
+            && (is_usual || is_named(file, &code))
     };
     let all = facts.paths().filter(|it| is_withheld(facts, it));
     all.filter_map(Path::to_str).filter(is_read).collect()
@@ -221,8 +221,14 @@ pub(super) fn secret_name(file: &str) -> String {
 
 /// Gives the files to the generated services as secrets, at their own paths.
 pub(super) fn add_secrets(facts: &Facts, language: &Language, compose: &mut Value) {
+    let code = code_of(facts, language);
+    let manifests = text_of(facts, &|it| it.ends_with(language.manifest));
+    let has_library = language.libraries.iter().any(|name| manifests.contains(name));
+    let is_read =
+        |it: &&str| (has_library && language.defaults.contains(it)) || is_named(it, &code);
     let mut secrets = Vec::new();
-    for file in files(facts, language) {
+    let all = facts.paths().filter(|it| is_withheld(facts, it));
+    for file in all.filter_map(Path::to_str).filter(is_read) {
         compose["secrets"][secret_name(file)] = json!({ "file": file });
         secrets.push(json!({ "source": secret_name(file), "target": format!("/{file}") }));
     }

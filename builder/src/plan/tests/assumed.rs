@@ -35,6 +35,16 @@ fn each_program_of_a_start_script_runs_or_stops_the_build() {
             false,
         ),
         ("run-p jobs api", "web: ; web-2: node jobs.js", false),
+        ("run-p 'j*' api", "web: ; web-2: node jobs.js", false),
+        ("npm-run-all jobs --parallel api", "migrate: node jobs.js; web:  <migrate", false),
+        (
+            "conc -m 1 'node migrate.js' 'node api.js'",
+            "migrate: node migrate.js; web:  <migrate",
+            false,
+        ),
+        ("node server.js & node jobs.js & wait", "web: ; web-2: node jobs.js", false),
+        ("node server.js --dir uploads/$TENANT", "web: ", true),
+        ("node server.js --port $PORT ${MODE:-a}", "web: ", false),
         ("node server.js & node jobs.js", "web: ; web-2: node jobs.js", false),
         ("node jobs.js & node server.js", "web: ; web-2: node jobs.js", false),
         ("node server.js | pino-pretty", "web: ", false),
@@ -61,6 +71,11 @@ fn each_line_of_a_procfile_runs_or_stops_the_build() {
         ),
         ("release: python migrate.py && redis-cli del pages", "web: ", true),
         ("release: redis-cli ping && python migrate.py", "web: ", true),
+        (
+            "release: DB=a python migrate.py\nweb: DB=b python migrate.py && gunicorn app:app",
+            "migrate: python migrate.py <release; release: python migrate.py; web:  <release <migrate",
+            false,
+        ),
         ("worker: rq worker", "web: ", true),
         ("web: python jobs.py & gunicorn app:app", "web: ; web-2: python jobs.py", false),
     ] {
@@ -82,12 +97,17 @@ fn a_script_of_a_procfile_is_followed_and_a_member_gets_a_stage() {
 }
 
 #[test]
-fn an_app_gets_the_files_that_no_image_has_as_secrets() {
+fn an_app_gets_its_env_files_as_secrets() {
     let private =
         ".env>A=1|.env.example>A=|.dockerignore>.env|.gitignore>*.json|db.json>1|config.json>1";
     for (files, expected) in [
         ("app.py>app = 1", "/app/.env"),
-        ("app.py>app = open('config.json'), open('db.json')", "/app/.env /app/config.json"),
+        ("app.py>app = open('config.json'), open('db.json')", "/app/.env"),
+        ("app.py>app = 1|public/a.py>|public/.env>B=1", "/app/.env"),
+        (
+            "a.js>listen()|a.env>B=1|Procfile>web: node --env-file=a.env a.js",
+            "/app/.env /app/a.env",
+        ),
         ("app.py>app = 1|shop/a.py>|shop/.env>B=1|ui/.env>C=1", "/app/.env /app/shop/.env"),
         ("server.js>listen(); loadEnvFile('.env.example')", "/app/.env /app/.env.example"),
         ("index.html>", ""),
@@ -97,6 +117,16 @@ fn an_app_gets_the_files_that_no_image_has_as_secrets() {
         let targets = stack.services["web"].secrets.iter().map(|it| it.target.as_str());
         assert_eq!(Vec::from_iter(targets).join(" "), expected, "{files}");
     }
+}
+
+#[test]
+fn no_value_of_an_env_file_becomes_a_setting_or_reaches_another_path() {
+    let line = ". ./.env; python jobs.py $TOKEN";
+    let others = "a-b/a.py>|a-b/.env>B=1|a/b/a.py>|a/b/.env>B=2";
+    let project = project(&format!("{FLASK}|{others}|.env>TOKEN=hunter2|Procfile>worker: {line}"));
+    let (stack, _) = adapted(project.path(), "", &mut Report::default()).unwrap();
+    assert!(!skep_compose::print_spec(&stack).contains("hunter2"));
+    assert_eq!((&*stack.services["worker"].command[2], stack.secrets.len()), (line, 3));
 }
 
 #[test]

@@ -32,6 +32,8 @@ impl Planner<'_> {
             supervisor::remove(&mut command, &launch.variables, scripts, report);
             Program { command: self.in_project(command), pattern }
         }));
+        let has_jobs = all.iter().any(|it| it.command.is_beside);
+        all.retain(|it| !(has_jobs && it.command.step.program() == "wait"));
         // A server never returns, so a script does not reach what follows it.
         let first = all.iter().position(|it| is_python_server(it) && it.command.is_certain);
         all.truncate(first.map_or(usize::MAX, |at| at + 1));

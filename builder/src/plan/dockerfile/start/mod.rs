@@ -21,6 +21,7 @@ use super::member::STANDALONE;
 use super::{Base, HOME, Layout, assumed, for_tools, native, packages};
 use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::facts::Facts;
+use crate::formats::names;
 use crate::formats::script::{Variables, Word};
 use crate::plan::follow::{self, Command, Members, World, is_among};
 use crate::plan::kind::{self, App, Kind};
@@ -216,17 +217,21 @@ pub(crate) fn decide(
         has_bash: stage.has_bash(),
     };
     let mut reading = follow::read(&words, &origin, world)?;
-    if service.name.is_empty() && reading.doubt.is_none() {
-        // The services of this image can set any variable.
-        reading.doubt =
-            follow::read(&words, &origin, World { environment: None, ..world })?.doubt_of_steps();
+    if (service.name.is_empty() || is_assumed) && reading.doubt.is_none() {
+        let open = follow::read(&words, &origin, World { environment: None, ..world })?;
+        match service.name.is_empty() {
+            // The services of this image can set any variable.
+            true => reading.doubt = open.doubt_of_steps(),
+            false => steps::require_variables(&open.commands, &known, report),
+        }
     }
+    let named = Vec::from_iter(reading.commands.iter().flat_map(|it| it.step.texts())).join(" ");
     start.launch.variables = environment;
     if let Base::Node | Base::Python = layout.base {
         let script = planner.split((words, &origin), reading, &start.launch, &scripts, report);
         planner.interpreted(script, origin, &mut start, report)?;
         if start.app.is_some() || planner.usual_app().is_some() {
-            planner.add_secrets(context, &mut start, report);
+            planner.add_secrets(context, &named, &mut start, report);
         }
         start.is_generated = service.is_generated;
         start.must_serve = is_in_place && service.is_generated && service.is_reached;
@@ -239,7 +244,7 @@ pub(crate) fn decide(
         return Ok(start);
     }
     if layout.base == Base::Compiled {
-        planner.add_secrets(context, &mut start, report);
+        planner.add_secrets(context, &named, &mut start, report);
     }
     let (go, arguments) = super::go::started(layout, &reading.commands).unzip();
     let started = reading.commands.last().map(|it| it.step.program());
@@ -271,7 +276,10 @@ impl Planner<'_> {
         // A mount of the whole project has the files that the build has.
         let is_hidden =
             mounts.iter().any(|it| path.starts_with(it) && !self.layout.root.starts_with(it));
-        context.text(&self.layout.files, path).filter(|_| !is_hidden)
+        // A task's shell reads an env file from its secret, so that no value becomes a setting.
+        let is_secret = self.layout.base != Base::Compiled
+            && path.file_name().is_some_and(|it| names::is_private(&it.to_string_lossy()));
+        context.text(&self.layout.files, path).filter(|_| !is_hidden && !is_secret)
     }
 
     /// Replaces the image's paths with the project's.

@@ -1,4 +1,4 @@
-//! The project's files that no image has, and that its service gets as secrets.
+//! The project's env files, which no image has. Its service gets them as secrets.
 
 use std::path::Path;
 
@@ -14,9 +14,11 @@ use crate::plan::stack::withheld;
 const ENV_FILE: &str = ".env";
 
 impl Planner<'_> {
+    /// `command` has the words of its programs.
     pub(super) fn add_secrets(
         &self,
         context: &Context<'_>,
+        command: &str,
         start: &mut Start,
         report: &mut Report,
     ) {
@@ -35,7 +37,9 @@ impl Planner<'_> {
             let is_python = layout.base == Base::Python;
             let language = if is_python { &withheld::PYTHON } else { &withheld::JAVASCRIPT };
             files.extend(
-                withheld::files(self.facts, language).into_iter().filter(|it| *it != ENV_FILE),
+                withheld::env_files(self.facts, language, command)
+                    .into_iter()
+                    .filter(|it| *it != ENV_FILE),
             );
         }
         for file in files {

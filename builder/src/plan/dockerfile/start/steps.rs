@@ -14,7 +14,7 @@ use skep_api::{CollectMap, EntryScript};
 
 use super::{Invocation, Launch, PORT, Planner, Start};
 use crate::diagnostics::{Effect, Origin, Report};
-use crate::formats::script::Variables;
+use crate::formats::script::{self, Expansion, Variables};
 use crate::plan::dockerfile::{Base, files};
 use crate::plan::follow::{self, Command, Usage, is_among};
 use crate::plan::kind::App;
@@ -43,6 +43,10 @@ const GUESSED: Effect = Effect::new(
     "if it writes files for the server, mount a named volume at their directory",
 );
 
+const UNSET: Effect = Effect::new(
+    "its argument is empty or shorter, and may mean something else",
+    "export the variable for `skep up`, or set it in a compose file",
+);
 const APART: Effect = Effect::new(
     "the programs share only volumes, and reach each other by their services' names instead of localhost",
     "if they need more, start them in one program",
@@ -97,6 +101,22 @@ fn is_guard(Command { step, usage, .. }: &Command) -> bool {
         && !step.has("flush")
 }
 
+/// Stops at an argument that an unset variable would shorten. `commands` were read without any variables.
+pub(super) fn require_variables(commands: &[Command], known: &Variables, report: &mut Report) {
+    let is_kept = |it: &&Command| it.is_certain && !python_command::is_server(it.step.program());
+    for Command { step, origin, .. } in commands.iter().filter(is_kept) {
+        let open = step.words.iter().filter(|it| it.is_expanded);
+        for expansion in open.flat_map(|word| script::expansions(&word.text)) {
+            if let Expansion::Variable { name, modifier: "", .. } = expansion
+                && !known.contains_key(name)
+            {
+                let text = format!("`{}` gets no value for `${name}`", step.program());
+                report.unknown(origin, text, UNSET.required());
+            }
+        }
+    }
+}
+
 impl Planner<'_> {
     fn ability(&self, app: Option<&App>, Program { command, pattern }: &Program) -> Ability {
         let Command { step, usage, is_certain, is_background, is_beside, .. } = command;
@@ -119,7 +139,9 @@ impl Planner<'_> {
         } else if *is_beside && self.service.is_generated {
             return self.command(step, root).map_or_else(Ability::Missing, Ability::Beside);
         } else if *is_background {
-            return Ability::Missing("a task has no background jobs".to_owned());
+            return Ability::Missing(
+                "a task has no background jobs, so it needs a service of its own".to_owned(),
+            );
         } else if step.has("flush") {
             return Ability::Missing("it would empty the database at each start".to_owned());
         }
