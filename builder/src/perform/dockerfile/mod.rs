@@ -66,13 +66,6 @@ pub(super) struct Placement {
 }
 
 impl Placement {
-    pub(super) fn has_entry_script(&self) -> bool {
-        let mut lines = self.process["Env"].as_array().into_iter().flatten();
-        lines.any(|it| {
-            it.as_str().is_some_and(|it| it.starts_with(skep_api::variables::SKEP_ENTRY_SCRIPT))
-        })
-    }
-
     pub(super) fn apply(&self, image: SourceImage) -> SourceImage {
         image.with_process(self.outside.path(), self.process.clone())
     }

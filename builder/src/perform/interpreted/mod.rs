@@ -57,15 +57,11 @@ pub struct Image {
     pub guesses: Guesses,
     whole: SourceImage,
     _sources: TempDir,
-    placement: Option<Placement>,
+    /// It keeps the files beside the project until the archive is written.
+    _placement: Option<Placement>,
 }
 
 impl Image {
-    /// Whether its own variables name an entry script.
-    pub fn has_entry_script(&self) -> bool {
-        self.placement.as_ref().is_some_and(Placement::has_entry_script)
-    }
-
     pub fn archive(&self) -> Result<Vec<u8>> {
         let mut archive = Vec::new();
         if self.whole.write(&mut archive).map_err(skep_api::Error::from)? != self.digest {
@@ -338,7 +334,7 @@ fn assemble(
         guesses,
         whole,
         _sources: app,
-        placement,
+        _placement: placement,
     })))
 }
 
