@@ -40,11 +40,7 @@ pub(super) async fn programs(job: &Job<'_>, package: &str, project: &Path) -> Re
         settings.iter().try_for_each(|it| write(&draft.path().join(SETTINGS), it))?;
         install(job, package, lock.as_ref(), draft.path()).await?;
         skep_durable::remove_if_exists(&draft.path().join(SETTINGS))?;
-        // Skep 0.5.0 takes no lock. It may have been faster, and may be using its copy.
-        if !installed.exists() {
-            let committed = cache::commit(draft.path(), &installed);
-            committed.or_else(|error| if installed.exists() { Ok(()) } else { Err(error) })?;
-        }
+        cache::commit(draft.path(), &installed)?;
     }
     let modules = installed.join("node_modules");
     // Bun's packages for each platform declare no program.
