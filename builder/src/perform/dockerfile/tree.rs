@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::diagnostics::{Error, Result};
 use crate::formats::digest_of;
 use crate::perform::Note;
-use crate::perform::interpreted::cache::waiting;
+use crate::perform::interpreted::cache::{LOCK, Lock};
 use crate::perform::tools::cache_directory;
 use crate::plan::dockerfile::files::{Files, Source};
 
@@ -21,7 +21,7 @@ const UNUSED_MAX: Duration = Duration::from_secs(14 * 24 * 3600);
 pub(super) struct Trees {
     directory: PathBuf,
     context: PathBuf,
-    _lock: File,
+    _lock: Lock,
 }
 
 impl Trees {
@@ -34,14 +34,8 @@ impl Trees {
         let directory = cache.join(format!("stages/{hash:.16}"));
         // A build script may read the project's env files there.
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&directory);
-        let file = created.and_then(|()| File::create(directory.join("lock")));
-        let locked = file.and_then(|file| {
-            if file.try_lock().is_err() {
-                note(&waiting("this project"));
-            }
-            file.lock().map(|()| file)
-        });
-        let _lock = locked.map_err(|error| Error::io("lock", &directory, &error))?;
+        created.map_err(|error| Error::io("lock", &directory, &error))?;
+        let _lock = Lock::exclusive(&directory, "this project", note)?;
         prune(&cache.join("stages"));
         Ok(Self { directory, context: context.to_owned(), _lock })
     }
@@ -113,7 +107,7 @@ impl Trees {
 /// Deletes the trees of old builds. Each build renews the time of its lock file, and tries again.
 fn prune(stages: &Path) {
     for directory in stages.read_dir().into_iter().flatten().flatten().map(|it| it.path()) {
-        let Ok(lock) = File::open(directory.join("lock")) else { continue };
+        let Ok(lock) = File::open(directory.join(LOCK)) else { continue };
         let age =
             lock.metadata().and_then(|it| it.modified()).ok().and_then(|it| it.elapsed().ok());
         if age.is_some_and(|it| it > UNUSED_MAX) && lock.try_lock().is_ok() {
@@ -183,7 +177,8 @@ mod tests {
     fn a_listing_refers_to_the_tree_only_for_new_and_changed_files() -> io::Result<()> {
         let cache = tempfile::tempdir()?;
         let (directory, context) = (cache.path().to_owned(), PathBuf::new());
-        let trees = Trees { directory, context, _lock: tempfile::tempfile()? };
+        let _lock = Lock::exclusive(&directory, "this test", |_| {}).map_err(io::Error::other)?;
+        let trees = Trees { directory, context, _lock };
         let files = |paths: &[&str], text: &str| {
             Files::from_iter(paths.iter().map(|it| (it.into(), Source::Text(text.to_owned()))))
         };

@@ -23,7 +23,7 @@ use crate::perform::tools::{cache_directory, remove_directory};
 use crate::perform::{Note, transcript};
 
 /// The file that locks a directory of the cache.
-pub(super) const LOCK: &str = "lock";
+pub(crate) const LOCK: &str = "lock";
 /// Unlike a blocked thread, a build that polls can be cancelled.
 const RETRY_EVERY: Duration = Duration::from_millis(50);
 
@@ -36,16 +36,20 @@ pub(crate) enum Access {
 }
 
 impl Lock {
-    /// Creates and locks a directory of the cache. The build's tools inherit the lock, since they go on
-    /// writing if only this process is killed.
-    pub(super) fn acquire(directory: &Path, subject: &str, note: Note) -> Result<Self> {
+    /// Creates and locks a directory of the cache.
+    pub(crate) fn exclusive(directory: &Path, subject: &str, note: Note) -> Result<Self> {
         let failed = |error: io::Error| Error::io("lock", directory, &error);
         let file = open(&directory.join(LOCK)).map_err(failed)?;
         if file.try_lock().is_err() {
             note(&waiting(subject));
             file.lock().map_err(failed)?;
         }
-        Ok(Self(file.into()).inherited())
+        Ok(Self(file.into()))
+    }
+
+    /// The same for a lock that the build's tools inherit, since they go on writing if only this process is killed.
+    pub(super) fn acquire(directory: &Path, subject: &str, note: Note) -> Result<Self> {
+        Self::exclusive(directory, subject, note).map(Self::inherited)
     }
 
     /// Locks any path, with a file in the cache. Without a usable cache, the build warns and goes on.
@@ -97,7 +101,7 @@ impl Drop for Lock {
     }
 }
 
-pub(crate) fn waiting(subject: &str) -> String {
+fn waiting(subject: &str) -> String {
     format!("Waiting for another build of {subject}")
 }
 
