@@ -53,6 +53,12 @@ pub(super) fn cache_directory() -> Option<PathBuf> {
     Some(base.join("skep"))
 }
 
+/// The same for a `user` that cannot work without it.
+pub(super) fn required_cache(user: &str) -> Result<PathBuf> {
+    let missing = Error::new(format!("{user} needs a cache directory"));
+    cache_directory().ok_or(missing.hint("set HOME or XDG_CACHE_HOME to an absolute path"))
+}
+
 /// Stores a file in the cache. A failure only costs a later build its time.
 pub(super) fn write_cache(path: &Path, content: &[u8], note: Note) {
     if let Err(error) = write(path, content) {

@@ -27,7 +27,7 @@ use crate::diagnostics::{Error, Result};
 use crate::formats::digest_of;
 use crate::perform::Job;
 use crate::perform::interpreted::cache::{self, Access, Lock};
-use crate::perform::tools::{cache_directory, execute, read, write};
+use crate::perform::tools::{execute, read, required_cache, write};
 use crate::plan::component::CARGO;
 use crate::plan::rust::{self, Adapter, Package, Plan};
 
@@ -163,9 +163,7 @@ pub(super) async fn prepare(job: &Job<'_>, of: &Choice<'_>, cargo: &mut Command)
     if !rust::is_adapted(&packages, is_unstable(job)) {
         return Ok(false);
     }
-    let cache = cache_directory().map(|it| it.join("rust")).ok_or_else(|| {
-        Error::new("a tokio program needs a cache directory").hint("set HOME or XDG_CACHE_HOME")
-    })?;
+    let cache = required_cache("a tokio program")?.join("rust");
     let _lock = Lock::of(&cache, Access::Write, "a tokio program", job.note).await;
     let (tools, mut metadata) = (install_scripts(&cache)?, Metadata::read(job, of).await?);
     let setting = overrides(&tools, &rust::overrides(&packages, &adapters), &metadata)?;

@@ -10,7 +10,7 @@ use crate::diagnostics::{Error, Result};
 use crate::formats::digest_of;
 use crate::perform::Note;
 use crate::perform::interpreted::cache::{LOCK, Lock};
-use crate::perform::tools::cache_directory;
+use crate::perform::tools::required_cache;
 use crate::plan::dockerfile::files::{Files, Source};
 
 const PACKAGES: &str = "node_modules";
@@ -26,10 +26,7 @@ pub(super) struct Trees {
 
 impl Trees {
     pub(super) fn lock(context: &Path, key: &str, note: Note) -> Result<Self> {
-        let cache = cache_directory().ok_or_else(|| {
-            Error::new("a Dockerfile's build needs a cache directory")
-                .hint("set HOME or XDG_CACHE_HOME to an absolute path")
-        })?;
+        let cache = required_cache("a Dockerfile's build")?;
         let hash = digest_of(format!("{}\0{key}", context.display()).as_bytes()).hex();
         let directory = cache.join(format!("stages/{hash:.16}"));
         // A build script may read the project's env files there.

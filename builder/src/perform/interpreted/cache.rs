@@ -19,7 +19,7 @@ use tempfile::TempDir;
 
 use crate::diagnostics::{Error, Result};
 use crate::formats::digest_of;
-use crate::perform::tools::{cache_directory, remove_directory};
+use crate::perform::tools::{remove_directory, required_cache};
 use crate::perform::{Note, transcript};
 
 /// The file that locks a directory of the cache.
@@ -68,9 +68,7 @@ impl Lock {
         let resolved = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
         let path = resolved().unwrap_or_else(|| path.to_owned());
         let name = digest_of(path.as_os_str().as_encoded_bytes()).hex();
-        let cache =
-            cache_directory().ok_or_else(|| Error::new("a lock needs a cache directory"))?;
-        let locks = cache.join("locks");
+        let locks = required_cache("a lock")?.join("locks");
         let failed = |error: io::Error| Error::io("cannot take a lock in", &locks, &error);
         let file = open(&locks.join(&name[..32])).map_err(failed)?;
         let mut message = Some(waiting(subject));

@@ -35,7 +35,7 @@ use self::cache::{Access, Lock};
 use self::project::Steps;
 use self::versions::Versions;
 use super::dockerfile::Placement;
-use super::tools::{cache_directory, read, remove_directory, write};
+use super::tools::{read, remove_directory, required_cache, write};
 use super::{Artifact, Job, Note, Unchanged, archive, npm, sources, transcript};
 use crate::diagnostics::{Error, Guesses, Result};
 use crate::facts::Facts;
@@ -348,10 +348,7 @@ fn completed(directory: &Path) -> Option<PathBuf> {
 impl Interpreter {
     /// Creates its directory, with the two entries by which `cache.py` finds it.
     fn directory(&self) -> Result<PathBuf> {
-        let all = cache_directory().ok_or_else(|| {
-            Error::new(format!("the {} interpreter needs a cache directory", self.language))
-                .hint("set HOME or XDG_CACHE_HOME to an absolute path")
-        })?;
+        let all = required_cache(&format!("the {} interpreter", self.language))?;
         let directory = all.join("interpreters").join(self.name());
         fs::create_dir_all(directory.join(CACHE))
             .and_then(|()| fs::File::create(directory.join(cache::LOCK)))
