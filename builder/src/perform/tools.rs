@@ -12,15 +12,14 @@ use crate::diagnostics::{Error, Result};
 
 impl Job<'_> {
     pub(super) fn command(&self, program: impl AsRef<OsStr>) -> Command {
-        let mut command = Command::new(program);
+        let mut command = Command::from(command(program, self.context));
+        command.envs(self.arguments()).kill_on_drop(true);
         command
-            .current_dir(self.context)
-            .envs(self.variables.iter().filter_map(|(name, value)| Some((name, value.as_ref()?))))
-            .stdin(Stdio::null())
-            .stdout(transcript::output())
-            .stderr(transcript::output())
-            .kill_on_drop(true);
-        command
+    }
+
+    /// The job's variables that have a value, their own or an inherited one.
+    pub(super) fn arguments(&self) -> impl Iterator<Item = (String, String)> {
+        self.variables.keys().filter_map(|name| Some((name.clone(), self.variable(name)?)))
     }
 
     /// The value that the tools get.
@@ -35,6 +34,14 @@ impl Job<'_> {
     pub(super) fn failure(&self, tool: &str, output: &Output) -> Error {
         Error::new(format!("{} does not build: {tool} failed ({})", self.name, output.status))
     }
+}
+
+/// A tool that reads no input, and writes to the build's transcript.
+pub(super) fn command(program: impl AsRef<OsStr>, directory: &Path) -> std::process::Command {
+    let mut command = std::process::Command::new(program);
+    command.current_dir(directory).stdin(Stdio::null());
+    command.stdout(transcript::output()).stderr(transcript::output());
+    command
 }
 
 pub(super) async fn execute(command: &mut Command, install_hint: &str) -> Result<Output> {

@@ -63,9 +63,6 @@ impl<'a> Job<'a> {
         };
         let (Some(surveyed), mut own) = (surveyed, Report::default()) else { return Ok(None) };
         let facts = &surveyed.facts;
-        let arguments = self.variables.iter().filter_map(|(name, value)| {
-            Some((name.clone(), value.clone().or_else(|| std::env::var(name).ok())?))
-        });
         let text = |path: &Path| {
             self.files.add_inputs([self.context.join(path)]);
             Some(decode(&read(&facts.root.join(path)).ok()?))
@@ -77,7 +74,7 @@ impl<'a> Job<'a> {
         let mut context = Context {
             name,
             files: BTreeMap::new(),
-            arguments: arguments.collect_map(),
+            arguments: self.arguments().collect_map(),
             read: &text,
             exists: &exists,
         };

@@ -10,7 +10,7 @@ use skep_api::map_of;
 use crate::diagnostics::{Error, Result};
 use crate::formats::decode;
 use crate::perform::npm::Built;
-use crate::perform::tools::read;
+use crate::perform::tools::{command, read};
 use crate::perform::{Note, Unchanged, transcript};
 use crate::plan::JavaScriptApp;
 use crate::plan::env_templates::{EXAMPLE, only_names};
@@ -116,16 +116,6 @@ pub(super) fn plan(project: &Path, app: &JavaScriptApp) -> Result<String> {
     let mut node = command("node", work.path());
     node.arg("pack/plan.mjs").arg(project).arg(app.packages.lock.unwrap_or_default());
     run(node.args(&app.dependencies).stdout(Stdio::piped()), "read the lock file")
-}
-
-fn command(program: &str, directory: &Path) -> Command {
-    let mut command = Command::new(program);
-    command
-        .current_dir(directory)
-        .stdin(Stdio::null())
-        .stdout(transcript::output())
-        .stderr(transcript::output());
-    command
 }
 
 /// Returns the standard output, if it is piped.

@@ -53,9 +53,7 @@ impl Steps {
         let inherited = [DISABLE, VERSION].map(|it| Some((it.to_owned(), std::env::var(it).ok()?)));
         let mut variables = map_of(inherited.into_iter().flatten());
         variables.extend(app.variables.clone());
-        variables.extend(job.variables.iter().filter_map(|(name, value)| {
-            Some((name.clone(), value.clone().or_else(|| std::env::var(name).ok())?))
-        }));
+        variables.extend(job.arguments());
         let is_disabled = variables.get(DISABLE).is_some_and(|it| !["", "0"].contains(&&**it));
         let collects_static = app.has_static_root && !is_disabled;
         (collects_static || app.has_metadata).then(|| Self {

@@ -11,13 +11,14 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use super::versions::{SETTING, Versions};
 use super::{cache, requirements};
 use crate::diagnostics::{Error, Result};
 use crate::formats::digest_of;
+use crate::perform::tools::command;
 use crate::perform::{Note, Unchanged, transcript};
 use crate::plan::PythonApp;
 use crate::plan::python::Entry;
@@ -198,13 +199,12 @@ fn write_sources(work: &Path) -> Result<()> {
 }
 
 fn step(work: &Path, name: &str) -> Command {
-    let mut python = Command::new("python3");
-    python.current_dir(work).args(["build.py", name]);
+    let mut python = command("python3", work);
+    python.args(["build.py", name]);
     python
 }
 
 fn run(python: &mut Command, step: &str) -> Result<()> {
-    python.stdin(Stdio::null()).stdout(transcript::output()).stderr(transcript::output());
     let mut child = transcript::spawn(|| python.spawn()).map_err(|error| {
         Error::new(format!("cannot run `python3`: {error}"))
             .hint("install Python 3.9 or later, with pip or venv")

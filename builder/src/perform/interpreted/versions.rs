@@ -19,8 +19,7 @@ pub(super) enum Versions {
 
 impl Versions {
     pub(super) fn of(job: &Job<'_>) -> Result<Self> {
-        let value = job.variables.get(SETTING).cloned().flatten();
-        match value.or_else(|| std::env::var(SETTING).ok()).unwrap_or_default().as_str() {
+        match job.variable(SETTING).unwrap_or_default().as_str() {
             "" if job.may_ask => Ok(Self::Ask),
             "" => Ok(Self::Unset),
             "pinned" => Ok(Self::Pinned),
