@@ -141,9 +141,7 @@ async fn build_member(job: &Job<'_>, facts: &Facts, all: Vec<Built>) -> Result<P
     let Built { name, file, example, .. } = choose(job, facts, all).await?;
     let job = &Job { target: &name, ..*job };
     let Some(arguments) = example else { return build_package(job, facts, Some(&file)).await };
-    if !job.is_quiet {
-        (job.note)(&format!("Using the example {name}"));
-    }
+    job.inform(&format!("Using the example {name}"));
     Box::pin(run(job, facts, &format!("{PLAIN} {arguments}"), Some(&file))).await
 }
 
@@ -161,8 +159,8 @@ async fn build_package(job: &Job<'_>, facts: &Facts, member: Option<&Path>) -> R
     let has_tool = has_bindings && toolchain::is_installed(job, "cargo-component");
     if has_tool && is_alone(job, facts) {
         return Box::pin(run(job, facts, WITH_BINDINGS, member)).await;
-    } else if has_bindings && has("src/bindings.rs", "") && !job.is_quiet {
-        (job.note)("Using src/bindings.rs as it is; `cargo component bindings` renews it");
+    } else if has_bindings && has("src/bindings.rs", "") {
+        job.inform("Using src/bindings.rs as it is; `cargo component bindings` renews it");
     }
     match Box::pin(run(job, facts, PLAIN, member)).await {
         Err(_) if has_tool => {
@@ -370,8 +368,8 @@ async fn choose(job: &Job<'_>, facts: &Facts, mut all: Vec<Built>) -> Result<Bui
             return Err(Error::new(text).hint(hint));
         }
     };
-    if target.is_empty() && names.len() > 1 && names[at] != service && !job.is_quiet {
-        (job.note)(&format!("Using {} of the Cargo targets {}", names[at], names.join(", ")));
+    if target.is_empty() && names.len() > 1 && names[at] != service {
+        job.inform(&format!("Using {} of the Cargo targets {}", names[at], names.join(", ")));
     }
     Ok(all.swap_remove(at))
 }

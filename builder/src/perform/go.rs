@@ -123,9 +123,7 @@ async fn target(job: &Job<'_>, facts: &Facts) -> Result<String> {
         packages.retain(is_started);
     }
     let name = &go::main_package(&packages)?.import_path;
-    if !job.is_quiet {
-        (job.note)(&format!("Using the command {name}"));
-    }
+    job.inform(&format!("Using the command {name}"));
     Ok(name.clone())
 }
 
@@ -154,13 +152,11 @@ async fn build_adapted(
         overlay.put(path, &code)?;
     }
     let version = &toolchain.goversion;
-    if !job.is_quiet {
-        let is_tested = go::minor_version(version).is_some_and(|it| TESTED.contains(&it));
-        let doubt = if is_tested { "" } else { "; this version of Go is untested" };
-        (job.note)(&format!(
-            "Adapting {version} (sockets, signals, certificates, time zones){others} to WASI{doubt}"
-        ));
-    }
+    let is_tested = go::minor_version(version).is_some_and(|it| TESTED.contains(&it));
+    let doubt = if is_tested { "" } else { "; this version of Go is untested" };
+    job.inform(&format!(
+        "Adapting {version} (sockets, signals, certificates, time zones){others} to WASI{doubt}"
+    ));
     let [file, module] = ["overlay.json", "app.wasm"].map(|it| overlay.directory.path().join(it));
     fs::write(&file, json!({ "Replace": overlay.replaced }).to_string())?;
     compile(job, go, Some(&file), target, &module).await

@@ -279,11 +279,11 @@ impl Job<'_> {
                 Box::pin(component::build(self, facts, &commands, packages.as_ref())).await?
             }
             Plan::Rust => {
-                self.announce();
+                self.inform(&format!("Building {}", self.name));
                 return Box::pin(cargo::artifact(self, facts, request)).await;
             }
             Plan::Go => {
-                self.announce();
+                self.inform(&format!("Building {}", self.name));
                 return Box::pin(go::build(self, facts, request)).await;
             }
         };
@@ -377,16 +377,15 @@ impl Job<'_> {
         Job { docker, ..*self }
     }
 
-    fn announce(&self) {
+    /// Shows a line about the build's progress.
+    fn inform(&self, text: &str) {
         if !self.is_quiet {
-            (self.note)(&format!("Building {}", self.name));
+            (self.note)(text);
         }
     }
 
     fn announce_as(&self, choice: &dyn Display) {
-        if !self.is_quiet {
-            (self.note)(&format!("Building {}: {choice}", self.name));
-        }
+        self.inform(&format!("Building {}: {choice}", self.name));
     }
 
     fn target_or<'a>(&'a self, default: &'a str) -> &'a str {

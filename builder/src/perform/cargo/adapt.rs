@@ -181,9 +181,7 @@ pub(super) async fn prepare(job: &Job<'_>, of: &Choice<'_>, cargo: &mut Command)
     };
     cargo.args(setting);
     copy_all(&tools, &plan, &metadata, cargo)?;
-    if !job.is_quiet {
-        (job.note)(&rust::describe(&plan));
-    }
+    job.inform(&rust::describe(&plan));
     let has_c = |it: &&Package| {
         it.library().is_some() || metadata.dependencies(it).iter().any(|it| it["name"] == "cc")
     };
