@@ -79,6 +79,13 @@ pub(super) fn write(path: &Path, content: &[u8]) -> Result<()> {
         .map_err(|error| Error::io("cannot write", path, &error))
 }
 
+/// Writes a file of a draft or a temporary directory, which need not survive a crash.
+pub(super) fn write_unsynced(path: &Path, content: impl AsRef<[u8]>) -> Result<()> {
+    let written = std::fs::create_dir_all(path.with_file_name(""))
+        .and_then(|()| std::fs::write(path, content));
+    written.map_err(|error| Error::io("write", path, &error))
+}
+
 pub(super) fn read(file: &Path) -> Result<Vec<u8>> {
     std::fs::read(file).map_err(|error| Error::io("open", file, &error))
 }

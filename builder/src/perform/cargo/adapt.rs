@@ -27,7 +27,7 @@ use crate::diagnostics::{Error, Result};
 use crate::formats::digest_of;
 use crate::perform::Job;
 use crate::perform::interpreted::cache::{self, Access, Lock};
-use crate::perform::tools::{execute, read, required_cache, write};
+use crate::perform::tools::{execute, read, required_cache, write, write_unsynced};
 use crate::plan::component::CARGO;
 use crate::plan::rust::{self, Adapter, Package, Plan};
 
@@ -289,12 +289,7 @@ fn copy_edited(
         return Ok(copy);
     }
     let (draft, mut texts) = (cache::draft(tools)?, rust::Texts::new());
-    let put = |name: &str, bytes: &[u8]| {
-        let to = draft.path().join(name);
-        fs::create_dir_all(to.with_file_name(""))
-            .and_then(|()| fs::write(&to, bytes))
-            .map_err(|error| Error::io("write", &to, &error))
-    };
+    let put = |name: &str, bytes: &[u8]| write_unsynced(&draft.path().join(name), bytes);
     if let Some(adapter) = adapter {
         let files = ignore::WalkBuilder::new(&source).standard_filters(false).build().flatten();
         for file in files.map(ignore::DirEntry::into_path).filter(|it| it.is_file()) {

@@ -1,6 +1,5 @@
 //! JavaScript and TypeScript. `builder/interpreters/javascript/` has the interpreter and the tools.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -10,7 +9,7 @@ use skep_api::map_of;
 use crate::diagnostics::{Error, Result};
 use crate::formats::decode;
 use crate::perform::npm::Built;
-use crate::perform::tools::{command, read};
+use crate::perform::tools::{command, read, write_unsynced};
 use crate::perform::{Note, Unchanged, transcript};
 use crate::plan::JavaScriptApp;
 use crate::plan::env_templates::{EXAMPLE, only_names};
@@ -53,7 +52,7 @@ pub(super) fn add_variable_names(app: &JavaScriptApp, project: &Path, copy: &Pat
     {
         return Ok(());
     }
-    fs::write(&to, only_names(&decode(&read(&from)?))).map_err(|it| Error::io("write", &to, &it))
+    write_unsynced(&to, only_names(&decode(&read(&from)?)))
 }
 
 /// A function that compiles the app, and returns the directory of its packages, which resolve from `installed`.
@@ -110,8 +109,7 @@ pub(super) fn pack(
 pub(super) fn plan(project: &Path, app: &JavaScriptApp) -> Result<String> {
     let work = tempfile::tempdir()?;
     for (name, text) in SOURCES.iter().filter(|(name, _)| name.ends_with(".mjs")) {
-        let path = work.path().join(name);
-        fs::create_dir_all(path.with_file_name("")).and_then(|()| fs::write(&path, text))?;
+        write_unsynced(&work.path().join(name), text)?;
     }
     let mut node = command("node", work.path());
     node.arg("pack/plan.mjs").arg(project).arg(app.packages.lock.unwrap_or_default());

@@ -10,10 +10,10 @@ use skep_api::map_of;
 
 use super::python::{self, WARNINGS};
 use super::{Job, cache};
-use crate::diagnostics::{Error, Result};
+use crate::diagnostics::Result;
 use crate::formats::gettext;
 use crate::perform::Note;
-use crate::perform::tools::{read, write};
+use crate::perform::tools::{read, write, write_unsynced};
 use crate::plan::PythonApp;
 
 /// As on Heroku.
@@ -31,7 +31,7 @@ pub(super) fn compile_translations(
     for name in &app.translations {
         let path = sources.join(name).with_extension("mo");
         match gettext::compile(&read(&sources.join(name))?) {
-            Ok(bytes) => fs::write(&path, bytes).map_err(|it| Error::io("write", &path, &it))?,
+            Ok(bytes) => write_unsynced(&path, bytes)?,
             Err(reason) => warnings.push(format!("{} is not compiled: {reason}", name.display())),
         }
     }

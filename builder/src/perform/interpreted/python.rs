@@ -18,7 +18,7 @@ use super::versions::{SETTING, Versions};
 use super::{cache, requirements};
 use crate::diagnostics::{Error, Result};
 use crate::formats::digest_of;
-use crate::perform::tools::command;
+use crate::perform::tools::{command, write_unsynced};
 use crate::perform::{Note, Unchanged, transcript};
 use crate::plan::PythonApp;
 use crate::plan::python::Entry;
@@ -90,12 +90,12 @@ pub(super) fn prepare(
             drop((work, lock));
             match defers {
                 true => tokio::runtime::Handle::current().block_on(transcript::turn())?,
-                false => write(&accepted, "")?,
+                false => write_unsynced(&accepted, "")?,
             }
             return prepare(project, app, caches, versions, unchanged, note);
         }
         let id = digest_of(work.path().as_os_str().as_encoded_bytes()).hex();
-        write(&work.path().join("out").join(ID), &id[..16])?;
+        write_unsynced(&work.path().join("out").join(ID), &id[..16])?;
         cache::commit(&work.path().join("out"), &installed)?;
     }
     for warning in fs::read_to_string(installed.join(WARNINGS))?.lines() {
@@ -130,7 +130,7 @@ fn with_settings(cache: &Path, settings: &str) -> Result<PathBuf> {
     let id = fs::read_to_string(installed.join(ID))?;
     let own = apps.join(format!("{id}-{:.16}", digest_of(settings.as_bytes()).hex()));
     // Its time is that of the last use.
-    write(&own.join(cache::LOCK), "")?;
+    write_unsynced(&own.join(cache::LOCK), "")?;
     for other in apps.read_dir()?.flatten() {
         let used = other.path().join(cache::LOCK).metadata().and_then(|it| it.modified());
         let is_in_use = used.is_ok_and(|at| at.elapsed().unwrap_or_default() < IN_USE_MAX);
@@ -144,7 +144,7 @@ fn with_settings(cache: &Path, settings: &str) -> Result<PathBuf> {
         let draft = cache::draft(cache)?;
         cache::link_tree(&installed, draft.path())
             .map_err(|error| Error::io("copy", &installed, &error))?;
-        write(&draft.path().join("deps/skep-app.json"), settings)?;
+        write_unsynced(&draft.path().join("deps/skep-app.json"), settings)?;
         cache::commit(draft.path(), &linked)?;
     }
     Ok(linked.join("deps"))
@@ -195,7 +195,7 @@ pub(super) fn build_project(work: &Path) -> Result<()> {
 }
 
 fn write_sources(work: &Path) -> Result<()> {
-    SOURCES.iter().try_for_each(|(path, text)| write(&work.join(path), text))
+    SOURCES.iter().try_for_each(|(path, text)| write_unsynced(&work.join(path), text))
 }
 
 fn step(work: &Path, name: &str) -> Command {
@@ -215,11 +215,6 @@ fn run(python: &mut Command, step: &str) -> Result<()> {
     Err(Error::new(format!("cannot build the Python {step}; the reason is above")))
 }
 
-fn write(path: &Path, text: &str) -> Result<()> {
-    let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
-    directory.and_then(|()| fs::write(path, text)).map_err(|error| Error::io("write", path, &error))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -229,8 +224,8 @@ mod tests {
         let cache = tempfile::tempdir().unwrap();
         let install = |id: &str| {
             let draft = cache::draft(cache.path()).unwrap();
-            write(&draft.path().join(ID), id).unwrap();
-            write(&draft.path().join("deps/shop/code.py"), id).unwrap();
+            write_unsynced(&draft.path().join(ID), id).unwrap();
+            write_unsynced(&draft.path().join("deps/shop/code.py"), id).unwrap();
             cache::commit(draft.path(), &cache.path().join("installed")).unwrap();
         };
         let content = |deps: &Path| {
