@@ -229,7 +229,12 @@ impl Overlay {
                 // The module gets a place in the project, where it exists only in the overlay.
                 let (module, project) = (&package.module, toolchain.gomod.with_file_name(""));
                 let place = format!(".skep/{}", module.path);
-                self.mirror(&module.dir, &project.join(&place))?;
+                for entry in ignore::WalkBuilder::new(&module.dir).standard_filters(false).build() {
+                    let file = entry.map_err(std::io::Error::other)?.into_path();
+                    let to =
+                        project.join(&place).join(file.strip_prefix(&module.dir).unwrap_or(&file));
+                    self.replaced.extend(file.is_file().then_some((to, file)));
+                }
                 self.replaced.insert(project.join(&place).join("go.mod"), module.go_mod.clone());
                 replacements += &format!("\nreplace {} => ./{place}\n", module.path);
                 directory = project.join(".skep").join(name);
@@ -241,18 +246,5 @@ impl Overlay {
             self.put(toolchain.gomod.clone(), &(text(&toolchain.gomod) + &replacements))?;
         }
         Ok(names)
-    }
-
-    fn mirror(&mut self, from: &Path, to: &Path) -> Result<()> {
-        for entry in from.read_dir().map_err(|error| Error::io("open", from, &error))? {
-            let entry = entry?;
-            let (from, to) = (entry.path(), to.join(entry.file_name()));
-            if from.is_dir() {
-                self.mirror(&from, &to)?;
-            } else {
-                self.replaced.insert(to, from);
-            }
-        }
-        Ok(())
     }
 }
