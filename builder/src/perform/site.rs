@@ -64,7 +64,7 @@ pub(super) async fn build(
     job.announce_as(&site);
     let files = job.checked(|report| site::select(project, location, request, report))?;
     let inputs = sources::inputs(job.context, &root, &files);
-    let mut stamps = files.entries.keys().filter_map(|name| BuildFiles::stamp(&root.join(name)));
+    let mut stamps = files.keys().filter_map(|name| BuildFiles::stamp(&root.join(name)));
     let is_output = DIRECTORIES[2..].iter().any(|name| root.ends_with(name))
         || stamps.all(|(modified, _)| modified >= started);
     if packages.is_some() && is_output {

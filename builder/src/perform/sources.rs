@@ -15,7 +15,7 @@ use crate::plan::{self, Request};
 
 /// The paths that determine the image's content. `root` is the selected directory.
 pub(super) fn inputs(project: &Path, root: &Path, files: &Selection) -> Vec<PathBuf> {
-    files.entries.keys().map(|name| root.join(name)).chain([project.join(DOCKERIGNORE)]).collect()
+    files.keys().map(|name| root.join(name)).chain([project.join(DOCKERIGNORE)]).collect()
 }
 
 pub(super) fn copy(facts: &Facts, files: &Selection) -> Result<TempDir> {
@@ -24,7 +24,7 @@ pub(super) fn copy(facts: &Facts, files: &Selection) -> Result<TempDir> {
 }
 
 pub(super) fn copy_to(facts: &Facts, files: &Selection, directory: &Path) -> Result<()> {
-    for (name, path) in &files.entries {
+    for (name, path) in files {
         let (from, to) = (facts.root.join(path), directory.join(name));
         let copied = match facts.has_directory(path) {
             true => fs::create_dir_all(&to),
@@ -45,8 +45,8 @@ pub(super) fn with_data(
     is_data: fn(&Path) -> bool,
 ) -> Result<Artifact> {
     let mut files = job.reported(|report| plan::sources(facts, request, &[], report))?;
-    files.entries.retain(|name, path| is_data(name) && !facts.has_directory(&*path));
-    if files.entries.is_empty() {
+    files.retain(|name, path| is_data(name) && !facts.has_directory(&*path));
+    if files.is_empty() {
         return Ok(Artifact::Component(program));
     }
     let (copy, file) = (copy(facts, &files)?, tempfile::NamedTempFile::new()?);

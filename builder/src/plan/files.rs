@@ -31,11 +31,8 @@ const VISITS_MAX: usize = 4 * ENTRIES_MAX;
 /// How many git-ignored paths a note names. One pattern can match thousands.
 const NAMED_MAX: usize = 20;
 
-/// The files and directories of an image.
-pub(crate) struct Selection {
-    /// By its name in the image, each one's path in the [`Facts`].
-    pub(crate) entries: BTreeMap<PathBuf, PathBuf>,
-}
+/// The files and directories of an image: by its name there, each one's path in the [`Facts`].
+pub(crate) type Selection = BTreeMap<PathBuf, PathBuf>;
 
 /// What the selected directory holds.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -151,7 +148,7 @@ impl<'a> Selector<'a> {
                 "Warning: git cannot say what it ignores ({failure}); reading .gitignore instead"
             ));
         }
-        Ok(Selection { entries })
+        Ok(entries)
     }
 
     fn children(&self, directory: &Path) -> Result<&'a [std::ffi::OsString]> {

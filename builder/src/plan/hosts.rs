@@ -88,11 +88,11 @@ pub(super) fn check(
 ) {
     let Location { facts, root, .. } = location;
     let is_nginx = |path: &Path| of_container.is_none() && may_be_nginx(path);
-    selection.entries.retain(|name, path| {
+    selection.retain(|name, path| {
         let is_rule_file = facts.has_file(&path) && (Format::of(path).is_some() || is_nginx(path));
         !is_rule_file && of_container.is_none_or(|it| !it.omitted.contains(name))
     });
-    let files = selection.entries.iter().filter(|it| facts.has_file(it.1));
+    let files = selection.iter().filter(|it| facts.has_file(it.1));
     let files = Vec::from_iter(files.map(|it| it.0.as_path()));
     let applied = [site_rules::HEADERS, site_rules::REDIRECTS].map(|it| facts.text(root.join(it)));
     let mut findings = of_container.map_or_else(Vec::new, |it| it.findings.clone());

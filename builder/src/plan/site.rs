@@ -98,7 +98,7 @@ pub(crate) fn select(
     omit_ignored_assets(location, &mut selection, report);
     omit_functions(project, location, &mut selection, report);
     hosts::check(project, location, request.path_rules, &mut selection, report);
-    if !selection.entries.values().any(|path| facts.has_file(path)) {
+    if !selection.values().any(|path| facts.has_file(path)) {
         let root = facts.root.join(root);
         let message = format!("cannot build {}: {} has no files", request.name, root.display());
         return Err(Error::new(message).hint(HINT));
@@ -122,7 +122,7 @@ fn omit_ignored_assets(location: Location<'_>, selection: &mut Selection, report
         }
     }
     let Ok(rules) = rules.build() else { return };
-    selection.entries.retain(|name, path| {
+    selection.retain(|name, path| {
         let is_directory = location.facts.has_directory(path);
         let mut parts = name.ancestors().filter(|part| part.parent().is_some());
         let is_kept = site_rules::is_rule_file(&name.to_string_lossy())
@@ -149,7 +149,7 @@ fn omit_functions(
     let own =
         location.facts.has(&worker).then(|| (location.facts.root.join(&worker), worker.as_path()));
     for (path, name) in functions.into_iter().chain(own) {
-        selection.entries.retain(|_, real| !location.facts.root.join(real).starts_with(&path));
+        selection.retain(|_, real| !location.facts.root.join(real).starts_with(&path));
         let facts = if name == Path::new(FUNCTIONS) { project } else { location.facts };
         let code = facts.paths().filter(|it| it.starts_with(name)).filter_map(|it| facts.text(it));
         let origin = Origin::file(name.display().to_string());
@@ -169,8 +169,7 @@ fn check_guess(project: &Facts, location: Location<'_>, selection: &Selection) -
         return Err(Error::new(message)
             .hint(format!("add a script `build` that runs {bundler}'s build; {otherwise}")));
     }
-    let mut near =
-        selection.entries.keys().filter(|it| it.components().count() <= SERVER_DEPTH_MAX);
+    let mut near = selection.keys().filter(|it| it.components().count() <= SERVER_DEPTH_MAX);
     let Some(file) = near.find(|name| location.facts.is_server_source(location.root.join(name)))
     else {
         return Ok(());
@@ -202,9 +201,9 @@ fn check_rules(
             );
             report.warn(&Origin::file(name), text);
         }
-        selection.entries.extend(own.map(|path| (PathBuf::from(name), path)));
+        selection.extend(own.map(|path| (PathBuf::from(name), path)));
     }
-    selection.entries.retain(|name, _| {
+    selection.retain(|name, _| {
         let text = name.to_string_lossy();
         let is_copy = COPY_SUFFIXES
             .iter()
@@ -220,7 +219,7 @@ fn check_rules(
         }
         !is_copy
     });
-    for (name, path) in &selection.entries {
+    for (name, path) in selection.iter() {
         let name = name.to_string_lossy();
         if !site_rules::is_rule_file(&name) || facts.required_text(path)?.is_none() {
             continue;
@@ -247,7 +246,7 @@ fn check_effects(
     let bytes = |name: &str| location.facts.bytes(path(name)).unwrap_or_default();
     let origin = |name: &str| Origin::file(path(name).display().to_string());
     let rules = SiteRules::parse(bytes(site_rules::HEADERS), bytes(site_rules::REDIRECTS));
-    let files = selection.entries.iter().filter(|(_, real)| location.facts.has_file(real));
+    let files = selection.iter().filter(|(_, real)| location.facts.has_file(real));
     let files = Vec::from_iter(
         files.filter_map(|(name, _)| name.to_str()).filter(|it| !site_rules::is_rule_file(it)),
     );

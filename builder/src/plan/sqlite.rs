@@ -110,7 +110,7 @@ pub(super) fn has_volume(request: Request<'_>) -> bool {
 
 /// Names the databases among `files` that git ignores.
 pub(super) fn note_local(facts: &Facts, files: &Selection, report: &mut Report) {
-    for (name, path) in &files.entries {
+    for (name, path) in files {
         let is_local = facts.entry(path).is_some_and(|it| it.ignored.is_some() && !it.is_tracked);
         let name = name.display().to_string();
         let is_journal = name.rsplit('.').next().is_some_and(|it| it.contains('-'));
@@ -142,7 +142,7 @@ pub(super) fn omit_local(
         facts.entry(path).is_some_and(|it| it.is_tracked)
             || facts.dockerignore.as_ref().is_ok_and(|rules| rules.asks_for(path))
     };
-    files.entries.retain(|name, path| {
+    files.retain(|name, path| {
         let name = name.display().to_string();
         if !names::is_database(&name) || !facts.has_file(&path) || is_asked_for(path) {
             return true;

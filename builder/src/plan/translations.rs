@@ -12,9 +12,9 @@ pub(super) fn find(facts: &Facts, files: &Selection, report: &mut Report) -> Vec
     let is_source = |name: &Path| {
         name.extension().is_some_and(|end| end == "po")
             && name.parent().is_some_and(|parent| parent.ends_with("LC_MESSAGES"))
-            && !files.entries.contains_key(&name.with_extension("mo"))
+            && !files.contains_key(&name.with_extension("mo"))
     };
-    let found = files.entries.iter().filter(|(name, path)| is_source(name) && facts.has_file(path));
+    let found = files.iter().filter(|(name, path)| is_source(name) && facts.has_file(path));
     let names = Vec::from_iter(found.map(|(name, _)| name.clone()));
     if let Some(first) = names.first() {
         let origin = Origin::file(first.to_string_lossy());

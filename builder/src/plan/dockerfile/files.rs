@@ -117,7 +117,7 @@ pub(crate) fn of_context(
             report.note(format!("Leaving out {}, which links outside the project", link.display()));
         }
     }
-    let mut entries = plan::sources(facts, request, &links, report)?.entries;
+    let mut entries = plan::sources(facts, request, &links, report)?;
     for path in facts.paths() {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let is_of_viper = name == VIPER_ENV && facts.has_file(path.with_file_name("go.mod"));

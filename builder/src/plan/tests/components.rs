@@ -122,7 +122,7 @@ fn only_a_volume_under_development_starts_from_an_ignored_database() {
         let services = &[Service { name: "web".into(), command: Vec::new(), variables }];
         let request = Request { services, starts_from_local_data: is_local, ..Request::default() };
         let mut report = Report::default();
-        let files = sources(&facts, request, &[], &mut report).unwrap().entries;
+        let files = sources(&facts, request, &[], &mut report).unwrap();
         let found = ["a.db", "a.db-wal", "db/b.db", "db/public/b.txt"]
             .map(|it| files.contains_key(Path::new(it)));
         assert_eq!(found, [expected, expected, expected, false]);

@@ -16,7 +16,7 @@ fn selected(project: &Path, root: &str, content: Content, private: &[&str]) -> R
         &Vec::from_iter(private.iter().map(|it| facts.root.join(it))),
         &Origin::Default,
     );
-    let files = selector.select(&mut Report::default())?.entries.into_iter();
+    let files = selector.select(&mut Report::default())?.into_iter();
     Ok(files
         .filter(|(_, path)| facts.has_file(path))
         .map(|(name, _)| name.display().to_string())
@@ -171,7 +171,7 @@ fn site(files: &str, name: &str) -> (Result<Vec<String>>, Report) {
     let root = facts.resolve(name).unwrap();
     let location = Location { name, facts: &facts, root: &root, content: Content::Sources };
     let files = select(&facts, location, Request::default(), &mut report);
-    (files.map(|files| files.entries.keys().map(|it| it.display().to_string()).collect()), report)
+    (files.map(|files| files.keys().map(|it| it.display().to_string()).collect()), report)
 }
 
 #[test]

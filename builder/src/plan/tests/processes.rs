@@ -210,7 +210,7 @@ fn a_database_beside_the_code_gets_a_volume_and_the_local_one_stays_out() {
     for (rules, is_shipped) in [("", false), ("!db.sqlite3", true)] {
         let project = project(&format!("{django}|.dockerignore>{rules}"));
         let (Ok(Plan::Python(_, files)), _) = plan_in(project.path(), "") else { panic!() };
-        assert_eq!(files.entries.contains_key(Path::new("db.sqlite3")), is_shipped);
+        assert_eq!(files.contains_key(Path::new("db.sqlite3")), is_shipped);
     }
 }
 

@@ -141,7 +141,7 @@ fn published(facts: &Facts, root: &str, rules: Option<&hosts::PathRules>) -> (St
     let (mut report, content) = (Report::default(), Content::Sources);
     let location = Location { name: root, facts, root: &facts.resolve(root).unwrap(), content };
     let request = Request { path_rules: rules, target: "static", ..Request::default() };
-    let all = select(facts, location, request, &mut report).unwrap().entries;
+    let all = select(facts, location, request, &mut report).unwrap();
     let files = all.iter().filter(|it| facts.has_file(it.1)).filter_map(|it| it.0.to_str());
     (Vec::from_iter(files).join(" "), risks(&report))
 }
