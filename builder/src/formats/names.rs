@@ -4,13 +4,14 @@ use std::path::Path;
 
 pub(crate) const INDEX: &str = "index.html";
 pub(crate) const DOCKERIGNORE: &str = ".dockerignore";
+/// Of several, the first decides.
 pub(crate) const NPM_LOCKS: [&str; 6] = [
-    "bun.lock",
-    "bun.lockb",
     "npm-shrinkwrap.json",
     "package-lock.json",
     "pnpm-lock.yaml",
     "yarn.lock",
+    "bun.lock",
+    "bun.lockb",
 ];
 
 const PRIVATE: [&str; 16] = [

@@ -3,7 +3,7 @@
 //! | the project has | manager |
 //! |---|---|
 //! | `packageManager` or `devEngines.packageManager` in package.json, and that manager's lock file or none | that one |
-//! | one of the [`LOCKS`], or else a workspace above it with one | that file's, in a version that reads it |
+//! | one of the [`NPM_LOCKS`], or else a workspace above it with one | that file's, in a version that reads it |
 //! | neither | npm |
 
 use std::collections::BTreeMap;
@@ -15,18 +15,11 @@ use skep_api::OrderBy;
 use super::install_scripts;
 use crate::diagnostics::{Origin, Report, Result};
 use crate::facts::{Facts, Workspace};
+use crate::formats::names::NPM_LOCKS;
 use crate::formats::npm_lock::{self, Locked, excludes};
 use crate::formats::package::{PACKAGE, Package};
 use crate::formats::{decode, digest_of};
 
-const LOCKS: [(&str, &str); 6] = [
-    ("npm-shrinkwrap.json", "npm"),
-    ("package-lock.json", "npm"),
-    ("pnpm-lock.yaml", "pnpm"),
-    ("yarn.lock", "yarn"),
-    ("bun.lock", "bun"),
-    ("bun.lockb", "bun"),
-];
 /// The managers' settings, which may hold a registry's token.
 pub(crate) const SETTINGS: [&str; 6] =
     [".npmrc", ".pnpmfile.cjs", ".yarnrc", ".yarnrc.yml", "bunfig.toml", "pnpm-workspace.yaml"];
@@ -157,20 +150,20 @@ impl Packages {
         };
         let top = workspace.and_then(|_| Package::parse(&PACKAGE, &decode(bytes(PACKAGE)?)).ok());
         let (declared, version) = top.as_ref().unwrap_or(&facts.package).manager();
-        let mut locks = Vec::from_iter(LOCKS.into_iter().filter(|(name, _)| bytes(name).is_some()));
-        locks.order_by_key(|(_, manager)| *manager != declared);
-        let lock = locks.first().map(|(name, _)| *name);
-        let name = locks.first().map_or(declared, |(_, manager)| manager);
+        let mut locks = Vec::from_iter(NPM_LOCKS.into_iter().filter(|name| bytes(name).is_some()));
+        locks.order_by_key(|lock| manager_of(lock) != declared);
+        let lock = locks.first().copied();
+        let name = lock.map_or(declared, |lock| manager_of(lock));
         let text = lock.and_then(bytes).map(decode).unwrap_or_default();
         let manager = Manager::new(name, if name == declared { version } else { "" }, &text);
         if facts.has_file(PACKAGE) {
             let value = format!("{}, from {}", manager.program(), lock.unwrap_or(PACKAGE));
             report.choose("packages", value, &origin(lock.unwrap_or(PACKAGE)));
         }
-        for (other, _) in locks.iter().skip(1) {
+        for other in locks.iter().skip(1) {
             let text = format!(
                 "it is not used, because {} decides; delete one, or set `packageManager`",
-                locks[0].0
+                locks[0]
             );
             report.warn(&origin(other), text);
         }
@@ -216,7 +209,7 @@ impl Packages {
 
     /// Like [`Self::of`], but fails if a lock file cannot be read, since nothing would be locked.
     pub(crate) fn checked(facts: &Facts, needs: Needs, report: &mut Report) -> Result<Self> {
-        let failure = LOCKS.into_iter().find_map(|(lock, _)| match workspace(facts) {
+        let failure = NPM_LOCKS.into_iter().find_map(|lock| match workspace(facts) {
             Some(workspace) => workspace.files.get(lock)?.as_ref().err(),
             None => facts.failure(lock),
         });
@@ -224,9 +217,13 @@ impl Packages {
     }
 }
 
+fn manager_of(lock: &str) -> &str {
+    ["pnpm", "yarn", "bun"].into_iter().find(|name| lock.starts_with(name)).unwrap_or("npm")
+}
+
 /// The workspace whose lock file the project follows.
 fn workspace(facts: &Facts) -> Option<&Workspace> {
-    facts.workspace.as_ref().filter(|_| !LOCKS.iter().any(|(name, _)| facts.has_file(name)))
+    facts.workspace.as_ref().filter(|_| !NPM_LOCKS.iter().any(|name| facts.has_file(name)))
 }
 
 fn wanted(facts: &Facts, needs: Needs) -> Vec<(&str, &str)> {
