@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use ignore::gitignore::GitignoreBuilder;
 use skep_api::{CollectMap, OrderBy};
 
-use super::Facts;
-use super::read::{read_file, read_if_present};
+use super::read::read_if_present;
+use super::{Disk, Facts, LocalDisk};
 use crate::diagnostics::Error;
 use crate::formats::names::NPM_LOCKS;
 use crate::formats::package::{PACKAGE, Package};
@@ -107,7 +107,7 @@ fn version(package: &Path) -> String {
 
 impl Workspace {
     pub(super) fn find(project: &Path, bytes_max: u64) -> Option<Self> {
-        let read = |root: &Path, name: &str| read_file(&root.join(name), bytes_max);
+        let read = |root: &Path, name: &str| LocalDisk.bytes(&root.join(name), bytes_max);
         let root = project.ancestors().skip(1).find(|root| {
             let of_pnpm = read(root, PNPM_WORKSPACE).and_then(|bytes| {
                 let file: serde_yaml::Value = serde_yaml::from_str(&decode(&bytes)).ok()?;

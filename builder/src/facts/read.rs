@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use skep_api::{Bytes, map_of};
 
 use super::git::Git;
-use super::{Entry, Facts, Installed, Kind, Workspace};
+use super::{Disk, Entry, Facts, Installed, Kind, LocalDisk, Workspace};
 use crate::diagnostics::{Error, Origin, Result};
 use crate::formats::dockerignore::Rules;
 use crate::formats::names::{self, DOCKERIGNORE};
@@ -108,7 +108,7 @@ impl Facts {
 
     fn read_surroundings(&mut self) {
         for name in self.package.build_files() {
-            let text = read_file(&self.root.join(name), TEXT_BYTES_MAX).map(|it| decode(&it));
+            let text = LocalDisk.bytes(&self.root.join(name), TEXT_BYTES_MAX).map(|it| decode(&it));
             self.build_files.extend(text.map(|text| (name.to_owned(), text)));
         }
         if self.has_file(PACKAGE) {
@@ -272,11 +272,6 @@ pub fn is_generated(directory: &Path) -> bool {
 /// Whether a directory is a Python environment, under any name.
 pub(crate) fn is_environment(directory: &Path) -> bool {
     ["pyvenv.cfg", "conda-meta"].iter().any(|name| directory.join(name).exists())
-}
-
-/// `None` unless it is a readable, regular file within the limit.
-pub(super) fn read_file(path: &Path, bytes_max: u64) -> Option<Vec<u8>> {
-    read_if_present(path, bytes_max)?.ok()
 }
 
 /// `None` only if nothing has this path.
