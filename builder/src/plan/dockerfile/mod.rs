@@ -44,6 +44,7 @@ use crate::diagnostics::{Effect, Error, Origin, Report, Result};
 use crate::formats::dockerfile::Instruction;
 use crate::formats::names;
 use crate::formats::package::PACKAGE;
+use crate::formats::proxy::is_listed;
 use crate::formats::script::Variables;
 
 /// Where a project is unless a Dockerfile says otherwise.
@@ -105,11 +106,8 @@ pub(crate) struct Layout {
 
 /// The variables that a build's tools get.
 pub(crate) fn for_tools(variables: &Variables) -> BTreeMap<String, Option<String>> {
-    let is_of_tool = |name: &str| {
-        let mut all = TOOL_VARIABLES.split_whitespace();
-        all.any(|it| it.strip_suffix('*').map_or(it == name, |start| name.starts_with(start)))
-    };
-    let kept = variables.iter().filter(|(name, _)| !is_of_tool(&name.to_uppercase()));
+    let kept =
+        variables.iter().filter(|(name, _)| !is_listed(TOOL_VARIABLES, &name.to_uppercase()));
     kept.map(|(name, value)| (name.clone(), Some(value.clone()))).collect_map()
 }
 

@@ -8,6 +8,7 @@ use skep_api::{KnownServer, map_of};
 use skep_compose::{Build, Condition, Dependency, Healthcheck, Project, Service};
 
 use super::Stack;
+use super::commands::has_option;
 use super::containers::is_container;
 use super::override_file::{HOST, host_ports};
 
@@ -98,12 +99,8 @@ pub fn ports(project: &Project, allowed: &[u16]) -> BTreeMap<u16, u16> {
 /// Adds an external service that leads these ports of `localhost` to the node's machine. Returns the
 /// ports that it took. It takes none if the stack has internal networks or egress rules, which it would bypass.
 pub fn forward(project: &mut Project, ports: &BTreeMap<u16, u16>) -> Vec<u16> {
-    let has_rules = |service: &Service| {
-        service.extensions.0.get("x-skep").is_some_and(|it| !it["egress"].is_null())
-            || service.deploy.labels.contains_key("skep.egress")
-    };
     let is_restricted = project.networks.values().any(|it| it.internal)
-        || project.services.values().any(has_rules)
+        || project.services.values().any(|service| has_option(service, "egress"))
         || has_sidecar(project);
     if ports.is_empty() || is_restricted {
         return Vec::new();
