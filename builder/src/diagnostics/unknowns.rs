@@ -5,8 +5,8 @@
 use std::borrow::Cow;
 use std::cell::RefCell;
 
-use sha2::{Digest, Sha256};
 use skep_api::OrderBy;
+use skep_images::digest_of;
 
 use super::{Error, Origin, Result};
 
@@ -72,8 +72,8 @@ impl Item {
             Origin::File { name, .. } => name.as_str(),
             _ => "",
         };
-        let hash = Sha256::digest(format!("{file}\n{}{}", self.text, self.source));
-        hash[..4].iter().fold(String::new(), |key, byte| format!("{key}{byte:02x}"))
+        let hash = digest_of(format!("{file}\n{}{}", self.text, self.source).as_bytes());
+        hash.hex()[..8].to_owned()
     }
 }
 

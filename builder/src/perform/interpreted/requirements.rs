@@ -5,10 +5,8 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-use sha2::{Digest as _, Sha256};
-
 use crate::diagnostics::{Error, Result};
-use crate::formats::{decode, normalized};
+use crate::formats::{decode, digest_of, normalized};
 use crate::plan::requirements::{GROUPS, LOCKS};
 
 /// With these, pip and uv name an index, or a file that may.
@@ -32,10 +30,9 @@ const INDEX_FILES: [&str; 4] = ["pip.conf", ".pip/pip.conf", "pip/pip.conf", "uv
 
 /// Hashes the manifests, the files and local packages that they refer to, and the machine's indexes.
 pub(super) fn cache_key(project: &Path, manifest: Option<&str>, settings: &str) -> Result<String> {
-    let mut hash = Sha256::new();
-    hash.update(settings);
+    let mut inputs = settings.as_bytes().to_vec();
     if manifest.is_some() {
-        hash.update(index_settings(project, |name| env::var_os(name)));
+        inputs.extend(index_settings(project, |name| env::var_os(name)));
     }
     let shared = ["Pipfile", "pyproject.toml", "setup.cfg", "setup.py", "uv.toml", GROUPS]
         .into_iter()
@@ -54,14 +51,14 @@ pub(super) fn cache_key(project: &Path, manifest: Option<&str>, settings: &str) 
             continue;
         }
         let bytes = fs::read(&path).map_err(|error| Error::io("read", &path, &error))?;
-        hash.update(path.strip_prefix(project).unwrap_or(&path).as_os_str().as_encoded_bytes());
-        hash.update(Sha256::digest(&bytes));
+        inputs.extend(path.strip_prefix(project).unwrap_or(&path).as_os_str().as_encoded_bytes());
+        inputs.extend(digest_of(&bytes).0);
         let directory = path.parent().unwrap_or(project);
         let text = decode(&bytes).replace("\\\n", "");
         let extension = path.extension().and_then(|extension| extension.to_str());
         if matches!(extension, Some("txt" | "in" | "pip" | "lock" | "toml")) {
             for (name, _) in text.split("${").skip(1).filter_map(|rest| rest.split_once('}')) {
-                hash.update(Sha256::digest(env::var(name).unwrap_or_default()));
+                inputs.extend(digest_of(env::var(name).unwrap_or_default().as_bytes()).0);
             }
         }
         let named: Vec<&str> = match extension {
@@ -77,7 +74,7 @@ pub(super) fn cache_key(project: &Path, manifest: Option<&str>, settings: &str) 
         let named = named.into_iter().flat_map(|to| [directory.join(to), project.join(to)]);
         pending.extend(named.filter(|to| !project.starts_with(normalized(to))));
     }
-    Ok(hash.finalize()[..16].iter().fold(String::new(), |hex, byte| format!("{hex}{byte:02x}")))
+    Ok(digest_of(&inputs).hex()[..32].to_owned())
 }
 
 /// The settings outside the project that decide where a package comes from.
