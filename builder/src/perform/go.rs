@@ -123,9 +123,7 @@ async fn target(job: &Job<'_>, facts: &Facts) -> Result<String> {
         packages.retain(is_started);
     }
     let name = &go::main_package(&packages)?.import_path;
-    if !job.is_quiet {
-        (job.note)(&format!("Using the command {name}"));
-    }
+    job.inform(&format!("Using the command {name}"));
     Ok(name.clone())
 }
 
@@ -154,13 +152,11 @@ async fn build_adapted(
         overlay.put(path, &code)?;
     }
     let version = &toolchain.goversion;
-    if !job.is_quiet {
-        let is_tested = go::minor_version(version).is_some_and(|it| TESTED.contains(&it));
-        let doubt = if is_tested { "" } else { "; this version of Go is untested" };
-        (job.note)(&format!(
-            "Adapting {version} (sockets, signals, certificates, time zones){others} to WASI{doubt}"
-        ));
-    }
+    let is_tested = go::minor_version(version).is_some_and(|it| TESTED.contains(&it));
+    let doubt = if is_tested { "" } else { "; this version of Go is untested" };
+    job.inform(&format!(
+        "Adapting {version} (sockets, signals, certificates, time zones){others} to WASI{doubt}"
+    ));
     let [file, module] = ["overlay.json", "app.wasm"].map(|it| overlay.directory.path().join(it));
     fs::write(&file, json!({ "Replace": overlay.replaced }).to_string())?;
     compile(job, go, Some(&file), target, &module).await
@@ -233,7 +229,12 @@ impl Overlay {
                 // The module gets a place in the project, where it exists only in the overlay.
                 let (module, project) = (&package.module, toolchain.gomod.with_file_name(""));
                 let place = format!(".skep/{}", module.path);
-                self.mirror(&module.dir, &project.join(&place))?;
+                for entry in ignore::WalkBuilder::new(&module.dir).standard_filters(false).build() {
+                    let file = entry.map_err(std::io::Error::other)?.into_path();
+                    let to =
+                        project.join(&place).join(file.strip_prefix(&module.dir).unwrap_or(&file));
+                    self.replaced.extend(file.is_file().then_some((to, file)));
+                }
                 self.replaced.insert(project.join(&place).join("go.mod"), module.go_mod.clone());
                 replacements += &format!("\nreplace {} => ./{place}\n", module.path);
                 directory = project.join(".skep").join(name);
@@ -245,18 +246,5 @@ impl Overlay {
             self.put(toolchain.gomod.clone(), &(text(&toolchain.gomod) + &replacements))?;
         }
         Ok(names)
-    }
-
-    fn mirror(&mut self, from: &Path, to: &Path) -> Result<()> {
-        for entry in from.read_dir().map_err(|error| Error::io("open", from, &error))? {
-            let entry = entry?;
-            let (from, to) = (entry.path(), to.join(entry.file_name()));
-            if from.is_dir() {
-                self.mirror(&from, &to)?;
-            } else {
-                self.replaced.insert(to, from);
-            }
-        }
-        Ok(())
     }
 }

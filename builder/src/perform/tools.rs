@@ -12,15 +12,14 @@ use crate::diagnostics::{Error, Result};
 
 impl Job<'_> {
     pub(super) fn command(&self, program: impl AsRef<OsStr>) -> Command {
-        let mut command = Command::new(program);
+        let mut command = Command::from(command(program, self.context));
+        command.envs(self.arguments()).kill_on_drop(true);
         command
-            .current_dir(self.context)
-            .envs(self.variables.iter().filter_map(|(name, value)| Some((name, value.as_ref()?))))
-            .stdin(Stdio::null())
-            .stdout(transcript::output())
-            .stderr(transcript::output())
-            .kill_on_drop(true);
-        command
+    }
+
+    /// The job's variables that have a value, their own or an inherited one.
+    pub(super) fn arguments(&self) -> impl Iterator<Item = (String, String)> {
+        self.variables.keys().filter_map(|name| Some((name.clone(), self.variable(name)?)))
     }
 
     /// The value that the tools get.
@@ -35,6 +34,14 @@ impl Job<'_> {
     pub(super) fn failure(&self, tool: &str, output: &Output) -> Error {
         Error::new(format!("{} does not build: {tool} failed ({})", self.name, output.status))
     }
+}
+
+/// A tool that reads no input, and writes to the build's transcript.
+pub(super) fn command(program: impl AsRef<OsStr>, directory: &Path) -> std::process::Command {
+    let mut command = std::process::Command::new(program);
+    command.current_dir(directory).stdin(Stdio::null());
+    command.stdout(transcript::output()).stderr(transcript::output());
+    command
 }
 
 pub(super) async fn execute(command: &mut Command, install_hint: &str) -> Result<Output> {
@@ -53,6 +60,12 @@ pub(super) fn cache_directory() -> Option<PathBuf> {
     Some(base.join("skep"))
 }
 
+/// The same for a `user` that cannot work without it.
+pub(super) fn required_cache(user: &str) -> Result<PathBuf> {
+    let missing = Error::new(format!("{user} needs a cache directory"));
+    cache_directory().ok_or(missing.hint("set HOME or XDG_CACHE_HOME to an absolute path"))
+}
+
 /// Stores a file in the cache. A failure only costs a later build its time.
 pub(super) fn write_cache(path: &Path, content: &[u8], note: Note) {
     if let Err(error) = write(path, content) {
@@ -64,6 +77,13 @@ pub(super) fn write(path: &Path, content: &[u8]) -> Result<()> {
     skep_durable::create_directories(&path.with_file_name(""))
         .and_then(|()| skep_durable::replace(path, content, skep_durable::SHARED))
         .map_err(|error| Error::io("cannot write", path, &error))
+}
+
+/// Writes a file of a draft or a temporary directory, which need not survive a crash.
+pub(super) fn write_unsynced(path: &Path, content: impl AsRef<[u8]>) -> Result<()> {
+    let written = std::fs::create_dir_all(path.with_file_name(""))
+        .and_then(|()| std::fs::write(path, content));
+    written.map_err(|error| Error::io("write", path, &error))
 }
 
 pub(super) fn read(file: &Path) -> Result<Vec<u8>> {

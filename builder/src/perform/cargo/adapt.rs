@@ -27,7 +27,7 @@ use crate::diagnostics::{Error, Result};
 use crate::formats::digest_of;
 use crate::perform::Job;
 use crate::perform::interpreted::cache::{self, Access, Lock};
-use crate::perform::tools::{cache_directory, execute, read, write};
+use crate::perform::tools::{execute, read, required_cache, write, write_unsynced};
 use crate::plan::component::CARGO;
 use crate::plan::rust::{self, Adapter, Package, Plan};
 
@@ -163,9 +163,7 @@ pub(super) async fn prepare(job: &Job<'_>, of: &Choice<'_>, cargo: &mut Command)
     if !rust::is_adapted(&packages, is_unstable(job)) {
         return Ok(false);
     }
-    let cache = cache_directory().map(|it| it.join("rust")).ok_or_else(|| {
-        Error::new("a tokio program needs a cache directory").hint("set HOME or XDG_CACHE_HOME")
-    })?;
+    let cache = required_cache("a tokio program")?.join("rust");
     let _lock = Lock::of(&cache, Access::Write, "a tokio program", job.note).await;
     let (tools, mut metadata) = (install_scripts(&cache)?, Metadata::read(job, of).await?);
     let setting = overrides(&tools, &rust::overrides(&packages, &adapters), &metadata)?;
@@ -183,9 +181,7 @@ pub(super) async fn prepare(job: &Job<'_>, of: &Choice<'_>, cargo: &mut Command)
     };
     cargo.args(setting);
     copy_all(&tools, &plan, &metadata, cargo)?;
-    if !job.is_quiet {
-        (job.note)(&rust::describe(&plan));
-    }
+    job.inform(&rust::describe(&plan));
     let has_c = |it: &&Package| {
         it.library().is_some() || metadata.dependencies(it).iter().any(|it| it["name"] == "cc")
     };
@@ -293,12 +289,7 @@ fn copy_edited(
         return Ok(copy);
     }
     let (draft, mut texts) = (cache::draft(tools)?, rust::Texts::new());
-    let put = |name: &str, bytes: &[u8]| {
-        let to = draft.path().join(name);
-        fs::create_dir_all(to.with_file_name(""))
-            .and_then(|()| fs::write(&to, bytes))
-            .map_err(|error| Error::io("write", &to, &error))
-    };
+    let put = |name: &str, bytes: &[u8]| write_unsynced(&draft.path().join(name), bytes);
     if let Some(adapter) = adapter {
         let files = ignore::WalkBuilder::new(&source).standard_filters(false).build().flatten();
         for file in files.map(ignore::DirEntry::into_path).filter(|it| it.is_file()) {

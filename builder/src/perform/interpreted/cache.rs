@@ -19,11 +19,11 @@ use tempfile::TempDir;
 
 use crate::diagnostics::{Error, Result};
 use crate::formats::digest_of;
-use crate::perform::tools::{cache_directory, remove_directory};
+use crate::perform::tools::{remove_directory, required_cache};
 use crate::perform::{Note, transcript};
 
 /// The file that locks a directory of the cache.
-pub(super) const LOCK: &str = "lock";
+pub(crate) const LOCK: &str = "lock";
 /// Unlike a blocked thread, a build that polls can be cancelled.
 const RETRY_EVERY: Duration = Duration::from_millis(50);
 
@@ -36,16 +36,20 @@ pub(crate) enum Access {
 }
 
 impl Lock {
-    /// Creates and locks a directory of the cache. The build's tools inherit the lock, since they go on
-    /// writing if only this process is killed.
-    pub(super) fn acquire(directory: &Path, subject: &str, note: Note) -> Result<Self> {
+    /// Creates and locks a directory of the cache.
+    pub(crate) fn exclusive(directory: &Path, subject: &str, note: Note) -> Result<Self> {
         let failed = |error: io::Error| Error::io("lock", directory, &error);
         let file = open(&directory.join(LOCK)).map_err(failed)?;
         if file.try_lock().is_err() {
             note(&waiting(subject));
             file.lock().map_err(failed)?;
         }
-        Ok(Self(file.into()).inherited())
+        Ok(Self(file.into()))
+    }
+
+    /// The same for a lock that the build's tools inherit, since they go on writing if only this process is killed.
+    pub(super) fn acquire(directory: &Path, subject: &str, note: Note) -> Result<Self> {
+        Self::exclusive(directory, subject, note).map(Self::inherited)
     }
 
     /// Locks any path, with a file in the cache. Without a usable cache, the build warns and goes on.
@@ -64,9 +68,7 @@ impl Lock {
         let resolved = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
         let path = resolved().unwrap_or_else(|| path.to_owned());
         let name = digest_of(path.as_os_str().as_encoded_bytes()).hex();
-        let cache =
-            cache_directory().ok_or_else(|| Error::new("a lock needs a cache directory"))?;
-        let locks = cache.join("locks");
+        let locks = required_cache("a lock")?.join("locks");
         let failed = |error: io::Error| Error::io("cannot take a lock in", &locks, &error);
         let file = open(&locks.join(&name[..32])).map_err(failed)?;
         let mut message = Some(waiting(subject));
@@ -97,7 +99,7 @@ impl Drop for Lock {
     }
 }
 
-pub(crate) fn waiting(subject: &str) -> String {
+fn waiting(subject: &str) -> String {
     format!("Waiting for another build of {subject}")
 }
 

@@ -35,7 +35,7 @@ use self::cache::{Access, Lock};
 use self::project::Steps;
 use self::versions::Versions;
 use super::dockerfile::Placement;
-use super::tools::{cache_directory, read, remove_directory, write};
+use super::tools::{read, remove_directory, required_cache, write};
 use super::{Artifact, Job, Note, Unchanged, archive, npm, sources, transcript};
 use crate::diagnostics::{Error, Guesses, Result};
 use crate::facts::Facts;
@@ -57,15 +57,11 @@ pub struct Image {
     pub guesses: Guesses,
     whole: SourceImage,
     _sources: TempDir,
-    placement: Option<Placement>,
+    /// It keeps the files beside the project until the archive is written.
+    _placement: Option<Placement>,
 }
 
 impl Image {
-    /// Whether its own variables name an entry script.
-    pub fn has_entry_script(&self) -> bool {
-        self.placement.as_ref().is_some_and(Placement::has_entry_script)
-    }
-
     pub fn archive(&self) -> Result<Vec<u8>> {
         let mut archive = Vec::new();
         if self.whole.write(&mut archive).map_err(skep_api::Error::from)? != self.digest {
@@ -338,7 +334,7 @@ fn assemble(
         guesses,
         whole,
         _sources: app,
-        placement,
+        _placement: placement,
     })))
 }
 
@@ -352,10 +348,7 @@ fn completed(directory: &Path) -> Option<PathBuf> {
 impl Interpreter {
     /// Creates its directory, with the two entries by which `cache.py` finds it.
     fn directory(&self) -> Result<PathBuf> {
-        let all = cache_directory().ok_or_else(|| {
-            Error::new(format!("the {} interpreter needs a cache directory", self.language))
-                .hint("set HOME or XDG_CACHE_HOME to an absolute path")
-        })?;
+        let all = required_cache(&format!("the {} interpreter", self.language))?;
         let directory = all.join("interpreters").join(self.name());
         fs::create_dir_all(directory.join(CACHE))
             .and_then(|()| fs::File::create(directory.join(cache::LOCK)))
