@@ -182,33 +182,7 @@ pub(crate) fn decide(
             let packages = script.map(|_| Packages::checked(facts, Needs::Build, report));
             Plan::Site(site, packages.transpose()?)
         }
-        Kind::App(App::Python(entry)) => {
-            let must_serve = request.start.is_some_and(|it| it.must_serve);
-            if must_serve && entry.app.is_none() && entry.launcher.is_empty() {
-                return Err(Error::new(format!("cannot build {}: {description}", request.name))
-                    .hint(
-                        "name the app with `--target MODULE:NAME`, or write a Procfile with \
-                     `web: COMMAND` for a server or `worker: python FILE` for any other program",
-                    ));
-            }
-            python_program::warn(facts, (&entry, &origin), request.target, report);
-            let requirements = Requirements::of(facts, &entry.root, report)?;
-            let mut files = sources(facts, request, &[], report)?;
-            sqlite::omit_local(facts, &entry, request, &mut files, report);
-            let app = PythonApp {
-                home: None,
-                has_static_root: python::has_static_root(facts, &entry.root),
-                has_metadata: requirements::has_metadata(facts, &entry.root),
-                skips_env_files: matches!(&project.web, Some((Ok(it), _)) if it.is_dedicated),
-                removed_imports: python::removed_imports(facts, &entry.root),
-                older_python: settings::declared_python(facts, &entry.root),
-                translations: translations::find(facts, &files, report),
-                variables: request.start.map(|it| it.moved.clone()).unwrap_or_default(),
-                entry,
-                requirements,
-            };
-            Plan::Python(app, files)
-        }
+        Kind::App(App::Python(entry)) => python_app(&project, entry, &origin, report)?,
         Kind::App(App::JavaScript(entry)) => {
             let app = javascript_app(&project, entry, processes, options, report)?;
             let files =
@@ -217,6 +191,39 @@ pub(crate) fn decide(
         }
     };
     Ok((plan, description))
+}
+
+fn python_app(
+    project: &Project<'_>,
+    entry: python::Entry,
+    origin: &Origin,
+    report: &mut Report,
+) -> Result<Plan> {
+    let (facts, request) = (project.facts, project.request);
+    let must_serve = request.start.is_some_and(|it| it.must_serve);
+    if must_serve && entry.app.is_none() && entry.launcher.is_empty() {
+        return Err(Error::new(format!("cannot build {}: {entry}", request.name)).hint(
+            "name the app with `--target MODULE:NAME`, or write a Procfile with \
+             `web: COMMAND` for a server or `worker: python FILE` for any other program",
+        ));
+    }
+    python_program::warn(facts, (&entry, origin), request.target, report);
+    let requirements = Requirements::of(facts, &entry.root, report)?;
+    let mut files = sources(facts, request, &[], report)?;
+    sqlite::omit_local(facts, &entry, request, &mut files, report);
+    let app = PythonApp {
+        home: None,
+        has_static_root: python::has_static_root(facts, &entry.root),
+        has_metadata: requirements::has_metadata(facts, &entry.root),
+        skips_env_files: matches!(&project.web, Some((Ok(it), _)) if it.is_dedicated),
+        removed_imports: python::removed_imports(facts, &entry.root),
+        older_python: settings::declared_python(facts, &entry.root),
+        translations: translations::find(facts, &files, report),
+        variables: request.start.map(|it| it.moved.clone()).unwrap_or_default(),
+        entry,
+        requirements,
+    };
+    Ok(Plan::Python(app, files))
 }
 
 fn javascript_app(

@@ -121,7 +121,7 @@ fn a_command_with_two_servers_lists_that_one_does_not_run() -> Result<()> {
     write("Dockerfile", &format!("FROM node\nWORKDIR /app\nCOPY . .\n{command}\n"))?;
     let directory = project.path().display().to_string();
     let plan = daemon.skep(&["build", "--plan", "-t", "web", &directory])?;
-    for text in ["`concurrently`", "no other program of the command runs", "fix: give each"] {
+    for text in ["JavaScript, web.js", "`node api.js` does not run", "needs a service of its own"] {
         crate::stack::ends(&plan, 0, text)?;
     }
     Ok(())

@@ -44,7 +44,9 @@ fn modules_load_as_in_node_in_javascript() -> Result<()> {
     let listing = "skep run --rm app:1 node -p 'require(\"fs\").readdirSync(\"node_modules\", {recursive: true}).join()'";
     let listing = shell(&daemon, listing)?;
     ensure!(
-        listing.contains("computed/") && !listing.contains("linter") && !listing.contains(".env"),
+        listing.contains("computed/")
+            && !listing.contains("lint-tool")
+            && !listing.contains(".env"),
         "{listing}"
     );
 

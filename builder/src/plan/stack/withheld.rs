@@ -121,7 +121,9 @@ fn words(facts: &Facts, language: &Language) -> BTreeSet<String> {
             text += " DATABASE_URL";
         }
         if lists(path)
-            || ["env", "config", "settings"].iter().any(|it| text.to_lowercase().contains(it))
+            || ["env", "config", "settings", "database"]
+                .iter()
+                .any(|it| text.to_lowercase().contains(it))
         {
             all.extend(
                 text.split(|it: char| !it.is_alphanumeric() && it != '_').map(str::to_owned),

@@ -115,6 +115,31 @@ pub(crate) struct Start {
 }
 
 impl Start {
+    /// What does not depend on the command.
+    fn new(layout: &Layout, facts: &Facts, service: &Invocation, report: &mut Report) -> Self {
+        let (stage, is_in_place) = (&layout.stage, layout.origin == Origin::Default);
+        let mut variables = stage.environment.clone();
+        variables.extend(service.variables.clone());
+        if (!is_in_place && layout.base == Base::Node && !variables.contains_key(MODE))
+            && let Some(origin) = default_mode(facts)
+        {
+            let text = format!("{MODE} is not set, so it is `development`, as this file assumes");
+            report.warn(&origin, text);
+            variables.insert(MODE.to_owned(), "development".to_owned());
+        }
+        Self {
+            launch: Launch { variables, has_dockerfile: !is_in_place, ..Launch::default() },
+            script: (!is_in_place)
+                .then(|| layout.script.iter().map(|it| it.name.as_str()).collect()),
+            // A framework's bundler has copied what its server needs of them.
+            has_development: packages::has_development(&stage.files, &layout.root)
+                || (is_in_place && framework::find(facts).is_none()),
+            is_generated: service.is_generated,
+            is_in_place,
+            ..Self::default()
+        }
+    }
+
     /// Gives the steps that the build takes over these variables, except those for a container's tools.
     fn take_variables(&mut self, variables: &Variables) {
         let all = for_tools(variables).into_iter().filter(|it| !it.0.starts_with("SKEP_"));
@@ -182,25 +207,9 @@ pub(crate) fn decide(
         && (service.is_generated || !service.has_command());
     let planner = Planner { layout, facts, service, is_assumed };
     let (words, origin) = stage.words(context, service);
-    let mut start = Start { is_in_place, has_command: !words.is_empty(), ..Start::default() };
-    start.launch.has_dockerfile = !is_in_place;
-    start.script =
-        (!is_in_place).then(|| layout.script.iter().map(|it| it.name.as_str()).collect());
-    let mut environment = stage.environment.clone();
-    environment.extend(service.variables.clone());
-    if start.script.is_some()
-        && layout.base == Base::Node
-        && !environment.contains_key(MODE)
-        && let Some(origin) = default_mode(facts)
-    {
-        let text = format!("{MODE} is not set, so it is `development`, as this file assumes");
-        report.warn(&origin, text);
-        environment.insert(MODE.to_owned(), "development".to_owned());
-    }
-    // A framework's bundler has copied what its server needs of them.
-    start.has_development = packages::has_development(&stage.files, &layout.root)
-        || (is_in_place && framework::find(facts).is_none());
-    let mut known = environment.clone();
+    let mut start = Start::new(layout, facts, service, report);
+    start.has_command = !words.is_empty();
+    let mut known = start.launch.variables.clone();
     if is_assumed {
         known.entry(PORT.0.to_owned()).or_insert_with(|| PORT.1.to_owned());
     }
@@ -226,14 +235,12 @@ pub(crate) fn decide(
         }
     }
     let named = Vec::from_iter(reading.commands.iter().flat_map(|it| it.step.texts())).join(" ");
-    start.launch.variables = environment;
     if let Base::Node | Base::Python = layout.base {
         let script = planner.split((words, &origin), reading, &start.launch, &scripts, report);
         planner.interpreted(script, origin, &mut start, report)?;
         if start.app.is_some() || planner.usual_app().is_some() {
             planner.add_secrets(context, &named, &mut start, report);
         }
-        start.is_generated = service.is_generated;
         start.must_serve = is_in_place && service.is_generated && service.is_reached;
         start.must_serve &= start.launch.command.is_empty() && layout.target.1.is_empty();
         if service.is_line() || (is_in_place && !layout.target.1.is_empty()) {
