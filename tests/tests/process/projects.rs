@@ -90,6 +90,43 @@ fn a_procfile_alone_runs_a_server_a_worker_and_a_release_in_javascript() -> Resu
 }
 
 #[test]
+fn a_start_script_gets_its_env_file_its_database_and_both_programs_in_javascript() -> Result<()> {
+    let open = "const db = new (require('node:sqlite').DatabaseSync)('shop.db');";
+    let start = "node migrate.js && concurrently 'node jobs.js' 'node --env-file=.env server.js'";
+    let server = format!(
+        "{open} require('http').createServer((_, response) => response.end(
+            `${{process.env.KEY}} ${{db.prepare('SELECT count(*) AS n FROM t').get().n}}`)).listen(3000)"
+    );
+    let daemon = with_interpreter("JavaScript")?;
+    let files = [
+        ("package.json", &*format!(r#"{{"scripts": {{"start": "{start}"}}}}"#)),
+        (".env", "KEY=mine"),
+        ("migrate.js", &format!("{open} db.exec('CREATE TABLE IF NOT EXISTS t (n)')")),
+        (
+            "jobs.js",
+            &format!("{open} db.exec('INSERT INTO t VALUES (1)'); setInterval(() => {{}}, 1000)"),
+        ),
+        ("server.js", &server),
+    ];
+    write(&daemon, "shop", &files)?;
+    let port = free_port()?;
+    let own = format!("services: {{web: {{ports: !override ['{port}:80']}}}}");
+    write(&daemon, "shop", &[("compose.skep.yaml", &own)])?;
+    let deploy = "skep stack deploy --build -c package.json -c compose.skep.yaml shop 2>&1";
+    for (edit, expected) in [(":", "mine 1"), ("echo KEY=new > .env; echo >> jobs.js", "new 2")] {
+        shell(&daemon, &format!("cd shop; {edit}; {deploy}"))?;
+        wait_for("both programs", || Ok(http::get(port, "/")?.body), |body| body == expected)?;
+    }
+    let script = format!("cd shop; sed -i 's/node migrate.js/psql/' package.json; ! {deploy}");
+    let refusal = shell(&daemon, &script)?;
+    ensure!(
+        refusal.contains("would leave out a step") && refusal.contains("SKEP_ACCEPT="),
+        "{refusal}"
+    );
+    Ok(())
+}
+
+#[test]
 fn only_the_first_deploy_reports_a_guessed_app_without_a_front_page() -> Result<()> {
     let daemon = with_interpreter("JavaScript")?;
     let compose = format!("services: {{web: {{build: ., ports: ['{}:80']}}}}", free_port()?);
@@ -243,6 +280,32 @@ const DJANGO: [(&str, &str); 8] = [
     ("assets/site.css", "teal"),
     ("db.sqlite3", "the developer's own"),
 ];
+
+#[test]
+fn a_deploy_names_djangos_unapplied_migrations_in_python() -> Result<()> {
+    let daemon = with_interpreter("Python")?;
+    let app = "import os\nos.environ['DJANGO_SETTINGS_MODULE'] = 'settings'\n\
+        from django.core.wsgi import get_wsgi_application\napplication = get_wsgi_application()";
+    let settings = DJANGO[4].1.replace("'whitenoise.middleware.WhiteNoiseMiddleware'", "");
+    let own = format!("services: {{web: {{ports: !override ['{}:80']}}}}", free_port()?);
+    let files = [
+        ("requirements.txt", "django==6.0.11"),
+        ("settings.py", &settings.replace("STATIC_ROOT", "UNUSED")),
+        ("compose.skep.yaml", &own),
+        ("shop.py", "urlpatterns = []"),
+        ("wsgi.py", app),
+        DJANGO[3],
+    ];
+    write(&daemon, "shop", &files)?;
+    let deploy = "cd shop; skep stack deploy --build -c manage.py -c compose.skep.yaml shop 2>&1";
+    let output = shell(&daemon, deploy)?;
+    ensure!(output.contains("shop_web lacks migrations: 1 of sessions"), "{output}");
+    let command = output.lines().find_map(|line| line.strip_prefix("  To apply them: "));
+    let output =
+        shell(&daemon, &format!("{}; echo >> shop/shop.py; {deploy}", command.unwrap_or("false")))?;
+    ensure!(!output.contains("migrations of") && !output.contains("lacks migrations"), "{output}");
+    Ok(())
+}
 
 #[test]
 #[ignore = "run by `cargo xtask soak apps`"]

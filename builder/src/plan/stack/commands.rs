@@ -141,7 +141,7 @@ pub fn apply(
     let unused = |project: &Project, stem: &str| free(stem, |it| project.services.contains_key(it));
     // A Procfile's `release` or the user may have stated a step already.
     let is_stated = |step: &Launch, it: &Service| {
-        let mut variables = step.variables.iter();
+        let mut variables = step.variables.iter().filter(|it| it.0 != "PORT");
         has_option(it, "before_update")
             && (&it.command, &it.build, &it.volumes)
                 == (&step.command, &service.build, &service.volumes)
