@@ -116,8 +116,10 @@ pub(super) fn dependencies<'a>(
     let listed = facts.package.dependencies().chain(facts.package.optional_dependencies());
     let mut all = Vec::from_iter(listed.map(|it| it.0.to_owned()));
     let plugins = PLUGINS.split_whitespace().filter(|it| is_development && facts.package.lists(it));
-    let is_tool =
-        |name: &str| name.split(['@', '/', '-', '.']).any(|it| is_among(DEVELOPER_TOOLS, it));
+    let is_tool = |name: &str| {
+        name.split(['@', '/', '-', '.']).any(|it| is_among(DEVELOPER_TOOLS, it))
+            || GENERATORS.iter().any(|it| it.1 == name && it.0 != "prisma")
+    };
     let others = facts.package.build_dependencies().map(|it| it.0);
     let others = others.filter(|name| has_development && !is_tool(name));
     for name in words.filter_map(|word| package_of(facts, word)).chain(plugins).chain(others) {

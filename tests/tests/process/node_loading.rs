@@ -145,7 +145,7 @@ fn an_image_has_what_the_projects_tools_provide_in_javascript() -> Result<()> {
     ensure!(built.contains("installing with `--legacy-peer-deps`"), "{built}");
     assert_eq!(
         shell(&daemon, "skep run --rm -e WORD=service app:1 npm run job")?,
-        "String\nUser\n1000 file a{top:3;} WORD=\ndotenv,dotenv-safe,ms main.ts:13\n"
+        "String\nUser\n1000 file a{top:3;} WORD=\ndotenv,dotenv-safe,ms,react main.ts:13\n"
     );
     let prepared = "skep build -t app:2 prepared >&2; skep run --rm app:2 index.js";
     assert_eq!(shell(&daemon, prepared)?, "written\n");

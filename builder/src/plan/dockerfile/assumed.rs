@@ -15,7 +15,7 @@ use super::{Base, HOME, Layout};
 use crate::diagnostics::{Origin, Report};
 use crate::facts::Facts;
 use crate::plan::kind::{self, App, Kind};
-use crate::plan::project::{Project, WEB};
+use crate::plan::project::{Project, WEB, Web};
 use crate::plan::{Request, javascript};
 
 /// The file's name in messages. Its text begins with that, as a comment.
@@ -55,18 +55,7 @@ pub(crate) fn of(
     };
     let files = files::moved(&context.files, Path::new("/"), Path::new(HOME));
     let mut stage = Stage { directory: HOME.into(), files: files.clone(), ..Stage::default() };
-    let name = if is_own { service.name.as_str() } else { WEB };
-    let line = project.procfile.processes().find(|it| it.0.name == name);
-    let script = javascript::start_script(facts);
-    let mut served = project.web.clone();
-    if let Some((process, origin)) = line.filter(|_| !is_own || service.is_generated) {
-        stage.command = project.procfile.words(process);
-        stage.command_origin = Some(origin);
-    } else if base == Base::Node && !is_own && facts.package.script(script).is_some() {
-        stage.command = ["npm", "run", script].map(str::to_owned).into();
-        stage.command_origin = Some(facts.package.origin(&["scripts", script]));
-        served = javascript::script_server(facts, script);
-    }
+    let served = set_command(&project, base, service, &mut stage);
     // In the user's own compose file, a target may be any other program of the project.
     let is_same = served.is_some_and(|it| it.0.is_ok_and(|it| Some(&it.app) == app));
     if !(target.is_empty() || service.is_generated || is_same) {
@@ -79,18 +68,15 @@ pub(crate) fn of(
         layout.enter_member(context, service, &mut Report::default());
     }
     let is_in_place = layout.root == Path::new(HOME);
-    if is_in_place
-        && app.is_none()
-        && !is_own
-        && (kind.is_some() || layout.stage.command.is_empty())
-    {
+    let is_unknown = kind.is_some() || layout.stage.command.is_empty();
+    if is_in_place && app.is_none() && !is_own && is_unknown {
         return None;
     }
     let build = facts.package.has_build().then_some("RUN npm run build\n");
     let (origin, command) = (layout.stage.command_origin.as_ref(), &layout.stage.command);
     report.choose("assumed", format!("the project is in {HOME}"), &Origin::Default);
     if let Some(origin) = origin.filter(|_| !is_own) {
-        let text = if command[0] == "npm" { script } else { WEB };
+        let text = if command[0] == "npm" { &command[2] } else { WEB };
         report.choose("assumed", format!("`{text}` is its command"), origin);
     }
     Some(match is_in_place {
@@ -101,4 +87,21 @@ pub(crate) fn of(
             json!(command)
         )),
     })
+}
+
+/// Gives the stage the project's own command, and returns what that serves.
+fn set_command(project: &Project<'_>, base: Base, service: &Invocation, stage: &mut Stage) -> Web {
+    let (facts, is_own) = (project.facts, service.has_command());
+    let name = if is_own { service.name.as_str() } else { WEB };
+    let line = project.procfile.processes().find(|it| it.0.name == name);
+    let script = javascript::start_script(facts);
+    if let Some((process, origin)) = line.filter(|_| !is_own || service.is_generated) {
+        stage.command = project.procfile.words(process);
+        stage.command_origin = Some(origin);
+    } else if base == Base::Node && !is_own && facts.package.script(script).is_some() {
+        stage.command = ["npm", "run", script].map(str::to_owned).into();
+        stage.command_origin = Some(facts.package.origin(&["scripts", script]));
+        return javascript::script_server(facts, script);
+    }
+    project.web.clone()
 }

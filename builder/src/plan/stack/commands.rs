@@ -111,28 +111,7 @@ pub fn apply(
         let all = project.services.values_mut();
         return all.for_each(|it| it.depends_on.0.retain(|it| it.service != name));
     }
-    for (file, target) in std::mem::take(&mut launch.secrets) {
-        let stem = if is_generated { secret_name(&file) } else { format!("{name}-dotenv") };
-        let file = context.join(file).display().to_string();
-        // The user's own compose file may define that secret in another way.
-        let is_other = |it: &Secret| is_generated && it.file != file;
-        let source = free(&stem, |it| project.secrets.get(it).is_some_and(is_other));
-        project
-            .secrets
-            .entry(source.clone())
-            .or_insert_with(|| Secret { file, ..Secret::default() });
-        service.secrets.push(FileReference { source, target, ..FileReference::default() });
-    }
-    if let Some(target) = launch.shared {
-        let source = format!("{name}-sqlite");
-        project.volumes.entry(source.clone()).or_default();
-        service.volumes.push(VolumeMount {
-            kind: "volume".to_owned(),
-            source,
-            target: target.to_owned(),
-            ..VolumeMount::default()
-        });
-    }
+    add_mounts(project, &mut service, invoked, context, &mut launch);
     let stem = match name {
         WEB if is_generated && !launch.has_dockerfile => "migrate".to_owned(),
         _ if invoked.is_release() => name.to_owned(),
@@ -171,6 +150,39 @@ pub fn apply(
     (service.ports, service.restart) = (Vec::new(), "on-failure".to_owned());
     for companion in companions {
         project.services.insert(unused(project, name), launched(service.clone(), companion));
+    }
+}
+
+/// Gives the service its env files, and the volume that it shares with its migrations.
+fn add_mounts(
+    project: &mut Project,
+    service: &mut Service,
+    invoked: &Invocation,
+    context: &Path,
+    launch: &mut Launch,
+) {
+    let (name, is_generated) = (&invoked.name, invoked.is_generated);
+    for (file, target) in std::mem::take(&mut launch.secrets) {
+        let stem = if is_generated { secret_name(&file) } else { format!("{name}-dotenv") };
+        let file = context.join(file).display().to_string();
+        // The user's own compose file may define that secret in another way.
+        let is_other = |it: &Secret| is_generated && it.file != file;
+        let source = free(&stem, |it| project.secrets.get(it).is_some_and(is_other));
+        project
+            .secrets
+            .entry(source.clone())
+            .or_insert_with(|| Secret { file, ..Secret::default() });
+        service.secrets.push(FileReference { source, target, ..FileReference::default() });
+    }
+    if let Some(target) = launch.shared {
+        let source = format!("{name}-sqlite");
+        project.volumes.entry(source.clone()).or_default();
+        service.volumes.push(VolumeMount {
+            kind: "volume".to_owned(),
+            source,
+            target: target.to_owned(),
+            ..VolumeMount::default()
+        });
     }
 }
 
