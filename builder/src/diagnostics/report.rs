@@ -54,6 +54,15 @@ pub struct Guesses {
     pub skipped: Vec<String>,
     /// It is a Django app, and no service of its stack migrates its database.
     pub needs_migrations: bool,
+    /// It is a Python or JavaScript app.
+    pub is_app: bool,
+}
+
+impl Guesses {
+    /// Whether the entry point is stated, and every step runs.
+    pub fn are_none(&self) -> bool {
+        self.entry.is_none() && self.skipped.is_empty()
+    }
 }
 
 /// What `skep build --plan` prints. A build prints only the notes and the unknown items.

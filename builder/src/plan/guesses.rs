@@ -21,6 +21,7 @@ pub(super) fn record(project: &Project<'_>, (kind, origin): (&Kind, &Origin), re
         report.guesses.entry = Some(format!("{kind} ({origin})"));
         report.guesses.alternatives = alternatives(facts, app);
     }
+    report.guesses.is_app = true;
     let migrates = |it: &Service| it.command.iter().any(|word| word.contains("migrate"));
     report.guesses.needs_migrations = !project.request.services.iter().any(migrates)
         && matches!(app, App::Python(entry) if python::has_django(facts, &entry.root));

@@ -264,7 +264,12 @@ fn direct_program(facts: &Facts, step: &Step) -> Option<Result<Program, String>>
     let (preloads, others) = split_preloads(&words[1..at]);
     let mut unused = launch::option_names(others);
     unused.extend((!directory.is_empty()).then(|| format!("cd {directory}")));
-    let arguments = words[at + 1..].iter().map(|word| (*word).to_owned()).collect();
+    let mut arguments = Vec::from_iter(words[at + 1..].iter().map(|word| (*word).to_owned()));
+    // These also take options after the file, up to that word.
+    let end = arguments.iter().position(|it| it == "--");
+    if let Some(end) = end.filter(|_| ["nodemon", "ts-node-dev"].contains(&step.program())) {
+        arguments.remove(end);
+    }
     Some(Ok(Program {
         file,
         options: Options { arguments, preloads, generators: Vec::new() },

@@ -195,7 +195,7 @@ pub(crate) fn decide(
 
 fn python_app(
     project: &Project<'_>,
-    entry: python::Entry,
+    mut entry: python::Entry,
     origin: &Origin,
     report: &mut Report,
 ) -> Result<Plan> {
@@ -206,6 +206,10 @@ fn python_app(
             "name the app with `--target MODULE:NAME`, or write a Procfile with \
              `web: COMMAND` for a server or `worker: python FILE` for any other program",
         ));
+    }
+    // Without another command, a Django project's own is `runserver`.
+    if project.web.is_none() && request.start.is_some_and(|it| it.is_in_place && !it.has_command) {
+        entry.server.static_files = python::has_django(facts, &entry.root).then_some("debug");
     }
     python_program::warn(facts, (&entry, origin), request.target, report);
     let requirements = Requirements::of(facts, &entry.root, report)?;

@@ -56,9 +56,9 @@ const SYSTEM_PROGRAMS: [&str; 8] = ["bash", "make", "node", "npm", "pip", "sh", 
 pub(crate) struct Requirements {
     /// In the project: empty, or a path and a slash.
     pub(crate) directory: String,
-    pub(crate) manifest: Option<&'static str>,
+    pub(crate) manifest: Option<String>,
     /// Used, with a warning, if the versions of another tool's lock file cannot be installed.
-    pub(crate) fallback: Option<&'static str>,
+    pub(crate) fallback: Option<String>,
 }
 
 impl Requirements {
@@ -68,14 +68,14 @@ impl Requirements {
             found if found.is_empty() => ("", find(facts, "")?),
             found => (root, found),
         };
-        let manifest = found.first().copied();
+        let manifest = found.first().cloned();
         let origin = |name: &str| Origin::file(format!("{directory}{name}"));
-        let Some(name) = manifest else {
+        let Some(name) = found.first() else {
             report.choose("packages", "none", &Origin::Default);
             return Ok(Self { directory: String::new(), manifest, fallback: None });
         };
         report.choose("packages", format!("from {name}"), &origin(name));
-        for lock in found[1..].iter().filter(|other| LOCKS.contains(other)) {
+        for lock in found[1..].iter().filter(|other| LOCKS.contains(&other.as_str())) {
             report.warn(
                 &origin(lock),
                 format!("its versions are not used, because {name} comes first"),
@@ -87,18 +87,18 @@ impl Requirements {
                 format!("it lacks {missing}, which the project requires; lock it again"),
             );
         }
-        let fallback = found.iter().copied().find(|other| !LOCKS.contains(other));
-        let fallback = fallback.filter(|_| LOCKS[1..].contains(&name));
+        let fallback = found.iter().find(|other| !LOCKS.contains(&other.as_str())).cloned();
+        let fallback = fallback.filter(|_| LOCKS[1..].contains(&name.as_str()));
         Ok(Self { directory: directory.to_owned(), manifest, fallback })
     }
 }
 
-/// Fails if the project has dependencies only in a file that would not be installed.
-fn find(facts: &Facts, directory: &str) -> Result<Vec<&'static str>> {
+/// Fails if the project has dependencies only in a format that Skep cannot install, or in several lists.
+fn find(facts: &Facts, directory: &str) -> Result<Vec<String>> {
     let mut found = Vec::new();
     for name in MANIFESTS.into_iter().filter(|name| facts.has_file(format!("{directory}{name}"))) {
         match declares_dependencies(facts, directory, name) {
-            Ok(true) => found.push(name),
+            Ok(true) => found.push(name.to_owned()),
             Err(error) if found.is_empty() => return Err(error),
             _ => {}
         }
@@ -111,22 +111,23 @@ fn find(facts: &Facts, directory: &str) -> Result<Vec<&'static str>> {
         return Err(Error::new(format!("Skep cannot install the dependencies in {name}"))
             .hint(format!("run `{command}`")));
     }
-    let other = requirements_files(facts, directory)
-        .into_iter()
-        .find(|name| !TOOL_WORDS.iter().any(|word| name.contains(word)));
-    other.map_or(Ok(found), |name| {
-        let hint = format!(
-            "create requirements.txt with the line `-r {name}`, or empty to install nothing"
-        );
-        Err(Error::new(format!("the project has {name}, but no requirements.txt")).hint(hint))
-    })
+    let mut others = requirements_files(facts, directory);
+    others.retain(|name| !TOOL_WORDS.iter().any(|word| name.contains(word)));
+    let [first, second, ..] = &others[..] else { return Ok(others) };
+    let hint =
+        format!("create requirements.txt with the line `-r {first}`, or empty to install nothing");
+    Err(Error::new(format!("the project has {first} and {second}, but no requirements.txt"))
+        .hint(hint))
 }
 
 fn requirements_files(facts: &Facts, directory: &str) -> Vec<String> {
     let nested = facts.names(format!("{directory}requirements"));
     let nested = nested.into_iter().map(|name| format!("requirements/{name}"));
     let all = facts.names(directory).into_iter().map(str::to_owned).chain(nested);
-    let is_list = |name: &String| name.ends_with(".txt") || name.ends_with(".in");
+    let is_list = |name: &String| {
+        (name.ends_with(".txt") || name.ends_with(".in") || name == "requirements")
+            && facts.has_file(format!("{directory}{name}"))
+    };
     all.filter(|name| name.to_lowercase().contains("requirement") && is_list(name)).collect()
 }
 

@@ -1,5 +1,5 @@
 //! Requests the front page, with its own stylesheets and scripts, if a build guessed the entry point,
-//! left out a step or followed a Dockerfile.
+//! left out a step or followed a Dockerfile, or if an app has no compose file.
 //!
 //! A deploy counts as the first if it creates or changes a service that has no running task, so the
 //! check also follows an attempt that failed. The result is only a warning, because an API may have
@@ -72,7 +72,8 @@ impl FrontPages {
             let is_adapted = service.deploy.labels.contains_key(earlier::LABEL);
             let needs_migrations = guesses.needs_migrations && found.is_generated;
             let guesses = Guesses { needs_migrations, ..guesses.clone() };
-            (service.command.is_empty() && (is_adapted || guesses != Guesses::default()))
+            let is_assumed = guesses.is_app && found.is_generated;
+            (service.command.is_empty() && (is_adapted || is_assumed || !guesses.are_none()))
                 .then(|| (format!("{stack}_{name}"), guesses))
         });
         let mut pages =
@@ -341,7 +342,7 @@ fn warning(service: &str, outcome: &Outcome, guesses: &Guesses) -> Vec<String> {
             "  If a web server had those files, serve them with `x-skep.static_files`".to_owned(),
         );
         return lines;
-    } else if *status < 500 && (*status != 404 || *guesses == Guesses::default()) {
+    } else if *status < 500 && (*status != 404 || guesses.are_none()) {
         return Vec::new();
     }
     let mut lines = vec![format!("Warning: {service} runs, but `GET {path}` returns {status}")];

@@ -297,7 +297,8 @@ fn a_deploy_names_djangos_unapplied_migrations_in_python() -> Result<()> {
         DJANGO[3],
     ];
     write(&daemon, "shop", &files)?;
-    let deploy = "cd shop; skep stack deploy --build -c manage.py -c compose.skep.yaml shop 2>&1";
+    let deploy =
+        "cd shop; skep stack deploy --build -c requirements.txt -c compose.skep.yaml shop 2>&1";
     let output = shell(&daemon, deploy)?;
     ensure!(output.contains("shop_web lacks migrations: 1 of sessions"), "{output}");
     let command = output.lines().find_map(|line| line.strip_prefix("  To apply them: "));

@@ -20,7 +20,7 @@ pub(in crate::perform) fn python_app(
 ) -> Result<()> {
     let (versions, note) = (Versions::of(job)?, job.note);
     let directory = interpreter(PYTHON, report);
-    let Some(manifest) = app.requirements.manifest else { return Ok(()) };
+    let Some(manifest) = &app.requirements.manifest else { return Ok(()) };
     let rows = directory.and_then(|directory| {
         if PYTHON.installed().is_some() {
             // This restores the release's packages.

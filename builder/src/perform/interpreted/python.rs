@@ -63,7 +63,7 @@ pub(super) fn prepare(
     let directory: PathBuf = project.join(directory).components().collect();
     let stated = if versions == Versions::Ask { Versions::Unset } else { versions };
     let inputs = format!("{stated:?}{:?}{:?}", app.older_python, app.removed_imports);
-    let cache = &caches.join(requirements::cache_key(&directory, *manifest, &inputs)?);
+    let cache = &caches.join(requirements::cache_key(&directory, manifest.as_deref(), &inputs)?);
     // Other projects with the same dependencies share the directory, but not the user's answer.
     let owner = digest_of(project.as_os_str().as_encoded_bytes()).hex();
     let accepted = cache.join(format!("{ACCEPTED}-{owner:.16}"));
@@ -177,7 +177,7 @@ fn resolving_step(
     write_sources(work)?;
     let mut python = step(work, name);
     python.arg(PathBuf::from_iter(project.join(directory).components()));
-    python.args([manifest, fallback].map(|name| name.unwrap_or_default()));
+    python.args([manifest, fallback].map(|name| name.as_deref().unwrap_or_default()));
     python.args(&app.removed_imports).env(SETTING, versions.word());
     python.env(DECLARED, app.older_python.map(|minor| minor.to_string()).unwrap_or_default());
     Ok(python)

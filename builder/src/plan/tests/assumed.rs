@@ -130,6 +130,17 @@ fn no_value_of_an_env_file_becomes_a_setting_or_reaches_another_path() {
 }
 
 #[test]
+fn the_mode_of_a_loaded_env_file_replaces_the_default() {
+    for (package, expected) in [("dotenv", Some("test")), ("express", None)] {
+        let package = json!({ "dependencies": { package: "1" } });
+        let project = project(&format!("{NODE}|.env>NODE_ENV=test\nKEY=a|package.json>{package}"));
+        let (stack, _) = adapted(project.path(), "", &mut Report::default()).unwrap();
+        let values = stack.services["web"].environment.values().flatten().map(String::as_str);
+        assert_eq!(Vec::from_iter(values), Vec::from_iter(expected));
+    }
+}
+
+#[test]
 fn a_step_that_the_build_takes_over_sees_its_variables_or_stays() {
     let service = Invocation {
         name: "web".to_owned(),

@@ -39,6 +39,10 @@ fn runserver_keeps_its_static_files() {
         );
         assert!(report.messages().is_empty(), "{line}");
     }
+    let plan = plan_in(project(files).path(), "").0;
+    assert!(
+        matches!(plan, Ok(Plan::Python(app, _)) if app.entry.server.static_files == Some("debug"))
+    );
 }
 
 #[test]

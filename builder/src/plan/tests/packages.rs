@@ -230,14 +230,20 @@ fn python_dependencies_are_installed_named_or_refused() {
         ),
         ("setup.cfg>[flake8]|setup.py>setup(install_requires=[])", "setup.py"),
         ("requirements-dev.txt>", "none"),
-        ("requirements/web.txt>", "error"),
+        ("requirements/web.txt>", "requirements/web.txt"),
+        ("requirements>|requirements-dev.txt>", "requirements"),
+        ("requirements/web.txt>|requirement.txt>", "error"),
         ("pyproject.toml>[project", "error"),
         ("Pipfile>", "error"),
     ] {
         let mut report = Report::default();
         let found = Requirements::of(&read(project(files).path(), ""), "", &mut report).map(|it| {
             let fallback = it.fallback.map(|name| format!(", else {name}")).unwrap_or_default();
-            format!("{}{fallback} {}", it.manifest.unwrap_or("none"), report.messages().join(" "))
+            format!(
+                "{}{fallback} {}",
+                it.manifest.as_deref().unwrap_or("none"),
+                report.messages().join(" ")
+            )
         });
         assert_eq!(found.as_deref().map_or("error", str::trim), expected, "{files}");
     }

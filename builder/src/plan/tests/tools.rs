@@ -27,6 +27,8 @@ fn a_script_gets_its_env_file_and_the_development_package_of_its_command() {
             "--import env-file:a --import env-file:b job.ts",
             "",
         ),
+        ("ts-node-dev job.ts -- -d a", "job.ts -d a", ""),
+        ("node job.ts -- -d a", "job.ts -- -d a", ""),
         ("env-cmd -e staging node job.ts", "", ""),
         ("knex migrate:latest", "", ""),
         ("jest", "", ""),

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use super::{Planner, Start};
+use super::{MODE, Planner, Start};
 use crate::diagnostics::{Origin, Report};
+use crate::formats::package::PACKAGE;
 use crate::plan::dockerfile::Base;
 use crate::plan::dockerfile::files::{Context, VIPER_ENV};
 use crate::plan::dockerfile::member::STANDALONE;
@@ -65,12 +66,8 @@ impl Planner<'_> {
             report.note(format!(
                 "{name} stays out of the image; the service gets it as a secret at {target}"
             ));
-            // Django's settings usually need them to load.
-            let values = skep_compose::dotenv(&text).ok().filter(|_| file.ends_with(ENV_FILE));
-            for (name, value) in
-                values.into_iter().flatten().filter(|_| layout.base == Base::Python)
-            {
-                start.moved.entry(name).or_insert(value);
+            if file.ends_with(ENV_FILE) {
+                self.take_values(&text, start);
             }
             // Next.js's server starts in its own directory, unless the image has nothing else.
             let is_next =
@@ -78,6 +75,22 @@ impl Planner<'_> {
             let inner = home.join(STANDALONE).join(file).display().to_string();
             start.launch.secrets.push((name.clone(), target));
             start.launch.secrets.extend((is_whole && is_next).then_some((name, inner)));
+        }
+    }
+
+    /// Django's settings usually need an env file's values to load. JavaScript's default mode would hide the file's.
+    fn take_values(&self, text: &str, start: &mut Start) {
+        let package = self.facts.text(PACKAGE).unwrap_or_default();
+        let is_loaded =
+            ["dotenv", "env-file", "@nestjs/config"].iter().any(|it| package.contains(it));
+        for (name, value) in skep_compose::dotenv(text).unwrap_or_default() {
+            match self.layout.base {
+                Base::Python => start.moved.entry(name).or_insert(value),
+                Base::Node if name == MODE && is_loaded && self.is_assumed => {
+                    start.launch.variables.entry(name).or_insert(value)
+                }
+                _ => continue,
+            };
         }
     }
 }
