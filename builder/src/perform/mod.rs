@@ -20,6 +20,7 @@ mod variables;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use skep_api::Digest;
 use skep_images::SourceImage;
@@ -201,6 +202,14 @@ impl Job<'_> {
 
     pub async fn run(&self) -> Result<Artifact> {
         let _lock = self.wait_for_trees().await;
+        // Without a Dockerfile, both the command's plan and the project's need it.
+        let (surveyed, mut docker) =
+            (self.dockerfile().is_none().then(|| self.survey().ok()), self.docker);
+        docker.surveyed = surveyed.as_ref().and_then(Option::as_ref);
+        Box::pin(Job { docker, ..*self }.prepare_and_run()).await
+    }
+
+    async fn prepare_and_run(&self) -> Result<Artifact> {
         let mut rules = None;
         let (prepared, skipped) = self.checked(|report| {
             Ok((self.prepare(&mut rules, report)?, report.guesses.skipped.clone()))
@@ -290,7 +299,11 @@ impl Job<'_> {
         Ok(Artifact::Component(component))
     }
 
-    fn survey(&self) -> Result<Surveyed> {
+    fn survey(&self) -> Result<Rc<Surveyed>> {
+        self.docker.surveyed.cloned().map_or_else(|| self.read_project().map(Rc::new), Ok)
+    }
+
+    fn read_project(&self) -> Result<Surveyed> {
         let is_directory = context_metadata(self.name, self.context)?.is_dir();
         let facts = match self.manifest() {
             Some(_) => {

@@ -16,11 +16,17 @@ pub fn inherited_variables(
 ) -> Result<Vec<Inherited>> {
     let top = Facts::read(directory, Purpose::Build, &scope::of_project(""))?;
     let Some(language) = withheld::language(&top) else { return Ok(Vec::new()) };
-    let facts = Facts::read(directory, Purpose::Build, &scope::of_server(false))?;
+    let whole = || Facts::read(directory, Purpose::Build, &scope::of_server(false));
+    let whole = rust::names_tokio(&top).then(whole).transpose()?;
     let path = |name: &str| exported.get(name)?.as_ref().map(PathBuf::from);
     let home = path("CARGO_HOME").or_else(|| Some(path("HOME")?.join(".cargo")));
     let places = top.root.ancestors().map(|it| it.join(".cargo")).chain(home);
     let places = Vec::from_iter(places.filter(|_| rust::names_tokio(&top)));
     let settings = rust::environment::settings(&places, &|it| LocalDisk.text(it));
-    Ok(withheld::inherited((&facts, directory), language, exported, &settings))
+    Ok(withheld::inherited(
+        (whole.as_ref().unwrap_or(&top), directory),
+        language,
+        exported,
+        &settings,
+    ))
 }

@@ -169,11 +169,11 @@ pub(super) fn serves_nothing(facts: &Facts, entry: &str) -> bool {
     let is_script = |it: &&Path| EXTENSIONS.iter().any(|end| it.extension() == Some(end.as_ref()));
     let serves = |path: &Path| {
         let text = facts.text(path).unwrap_or_default();
-        facts.is_server_source(path) || SERVER_WORDS.split(' ').any(|it| text.contains(it))
+        SERVER_WORDS.split(' ').any(|it| text.contains(it)) || facts.is_server_source(path)
     };
     facts.text(entry).is_some_and(|it| !it.trim().is_empty())
         && !facts.package.has_server()
-        && !facts.paths().filter(is_script).any(serves)
+        && ![entry.as_ref()].into_iter().chain(facts.paths().filter(is_script)).any(serves)
 }
 
 /// `None` if the step is not JavaScript.

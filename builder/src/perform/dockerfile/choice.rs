@@ -57,7 +57,7 @@ impl<'a> Job<'a> {
         let is_kept_site = file.is_some() && !has_file && self.is_kept_site();
         let surveyed = match has_file || is_kept_site {
             _ if !self.context.is_dir() => None,
-            true => Some(self.survey_context(name)?),
+            true => Some(self.survey_context(name)?.into()),
             // The build itself reports a failure.
             false => self.survey().ok(),
         };
@@ -215,7 +215,7 @@ impl<'a> Job<'a> {
         self.files.add_inputs([name, DOCKERIGNORE].map(|it| self.context.join(it)));
         self.files.add_inputs(paths.clone());
         // With a target, the directories of a Rust project are read too.
-        let mut surveyed = Job { target: self.target_or(DOCKERFILE), ..*self }.survey()?;
+        let mut surveyed = Job { target: self.target_or(DOCKERFILE), ..*self }.read_project()?;
         if let Some(rules) = paths.iter().find(|it| it.is_file()) {
             surveyed.facts = Facts::read(self.context, Purpose::Build, &scope::whole)?;
             surveyed.facts.dockerignore =

@@ -7,6 +7,7 @@ mod tree;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use serde_json::Value;
@@ -19,7 +20,7 @@ use self::tree::Trees;
 use super::interpreted::cache::{Access, Lock};
 use super::npm::Calls;
 use super::tools::write;
-use super::{Artifact, BuildFiles, Job, component_archive};
+use super::{Artifact, BuildFiles, Job, Surveyed, component_archive};
 use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::facts::{Facts, Purpose};
 use crate::formats::dockerfile::DOCKERFILE;
@@ -47,6 +48,8 @@ pub struct Docker<'a> {
     pub(super) path_rules: Option<&'a PathRules>,
     /// The accepted keys, for a job whose variables no longer have them.
     pub(super) accepted: &'a str,
+    /// The context's files, if they have just been read.
+    pub(super) surveyed: Option<&'a Rc<Surveyed>>,
 }
 
 impl<'a> Docker<'a> {
@@ -183,6 +186,7 @@ impl Prepared {
             },
             docker: Docker {
                 accepted: outer.accepted(),
+                surveyed: outer.docker.surveyed.filter(|_| self.stages.is_none()),
                 start: Some(&self.start),
                 calls: self.calls.as_ref(),
                 path_rules: matches!(self.layout.base, Base::Site(_))

@@ -1,5 +1,6 @@
 //! The settings that a server reads, and that no image has because they may hold passwords: files, and the shell's variables.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -22,6 +23,7 @@ const OTHER_CODE: [&str; 6] = ["build.rs", "examples", "target", "tests", "vendo
 /// The variables that describe this machine or its tools, and the beginnings of further ones.
 const OF_MACHINE: &str = "CI HOME HOSTNAME LANG LOGNAME PATH PWD SHELL TERM TMPDIR USER";
 const OF_TOOLS: &str = "CARGO_ LC_ NODE_EXTRA NODE_OPTIONS NODE_PATH NPM_ PYTHON SKEP_ SSH_A SSL_CERT_ VIRTUAL_ENV XDG_";
+const SETTINGS_WORDS: &str = "env config settings database";
 /// The calls that give a prefix to config, envy, figment and Viper, in capitals.
 const PREFIX_CALLS: [&str; 3] = ["WITH_PREFIX", "PREFIXED", "SETENVPREFIX"];
 
@@ -105,8 +107,8 @@ fn code_of(facts: &Facts, language: &Language) -> String {
     text_of(facts, &|it| language.has(it)).replace(['`', '\''], "\"")
 }
 
-/// The words of an interpreted app's files that mention its environment, and of those that list variables.
-fn words(facts: &Facts, language: &Language) -> BTreeSet<String> {
+/// Those of `wanted` that are words of an interpreted app's files about its settings, or of those that list variables.
+fn words(facts: &Facts, language: &Language, wanted: &BTreeSet<String>) -> BTreeSet<String> {
     let lists = |path: &Path| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         names::is_env_file(&name) || is_among("Procfile package.json config.json", &name)
@@ -120,24 +122,27 @@ fn words(facts: &Facts, language: &Language) -> BTreeSet<String> {
         } else if ["dj_database_url", "env.db("].iter().any(|it| text.contains(it)) {
             text += " DATABASE_URL";
         }
-        if lists(path)
-            || ["env", "config", "settings", "database"]
-                .iter()
-                .any(|it| text.to_lowercase().contains(it))
-        {
-            all.extend(
-                text.split(|it: char| !it.is_alphanumeric() && it != '_').map(str::to_owned),
-            );
+        let mentions = |lower: String| SETTINGS_WORDS.split(' ').any(|it| lower.contains(it));
+        if lists(path) || mentions(text.to_ascii_lowercase()) {
+            let words = text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+            let capitals =
+                words.filter(|it| it.starts_with(|first: char| first.is_ascii_uppercase()));
+            all.extend(capitals.filter_map(|it| wanted.get(it).cloned()));
         }
     }
     all
 }
 
 /// Those of `names` that the code has as a string, or whose first word it gives a library as the prefix.
-fn variables(facts: &Facts, language: &Language, mut names: Vec<String>) -> Vec<String> {
+fn variables(facts: &Facts, language: &Language, mut names: BTreeSet<String>) -> BTreeSet<String> {
+    names.retain(|name| {
+        name.starts_with(|it: char| it.is_ascii_uppercase()) && !is_of_machine(name)
+    });
+    if language.is_interpreted() {
+        return words(facts, language, &names);
+    }
     let code = code_of(facts, language);
     let upper = code.to_uppercase().replace("_\")", "\")");
-    let words = language.is_interpreted().then(|| words(facts, language)).unwrap_or_default();
     names.retain(|name| {
         let has_prefix = name.split_once('_').is_some_and(|(first, _)| {
             code.contains(&format!("\"{first}_\""))
@@ -145,9 +150,7 @@ fn variables(facts: &Facts, language: &Language, mut names: Vec<String>) -> Vec<
         });
         // The second is a tag of a Go struct.
         let forms = [format!("\"{name}\""), format!(":\"{name},"), format!("${{{name}}}")];
-        (has_prefix || words.contains(name) || forms.iter().any(|it| code.contains(it)))
-            && name.starts_with(|it: char| it.is_ascii_uppercase())
-            && !is_of_machine(name)
+        has_prefix || forms.iter().any(|it| code.contains(it))
     });
     names
 }
@@ -201,8 +204,10 @@ pub(in crate::plan) fn env_files<'a>(
     command: &str,
 ) -> Vec<&'a str> {
     let is_script = |it: &Path| it.ends_with("Procfile") || it.extension() == Some("sh".as_ref());
-    let lines = format!("{} {command} ", text_of(facts, &is_script));
-    let code = code_of(facts, language) + &lines.replace([' ', '\n', '=', ';', '\''], "\"");
+    let code = LazyCell::new(|| {
+        let lines = format!("{} {command} ", text_of(facts, &is_script));
+        code_of(facts, language) + &lines.replace([' ', '\n', '=', ';', '\''], "\"")
+    });
     let is_read = |file: &&str| {
         let (directory, name) = file.rsplit_once('/').unwrap_or(("", file));
         let has_code = || facts.names(directory).iter().any(|it| language.has(it.as_ref()));
@@ -211,8 +216,8 @@ pub(in crate::plan) fn env_files<'a>(
             && !directory.split('/').any(|it| is_among("public static www", it))
             && (is_usual || is_named(file, &code))
     };
-    let all = facts.paths().filter(|it| is_withheld(facts, it));
-    all.filter_map(Path::to_str).filter(is_read).collect()
+    let all = facts.paths().filter_map(Path::to_str).filter(|it| it.contains(".env"));
+    all.filter(|it| is_withheld(facts, it.as_ref())).filter(is_read).collect()
 }
 
 /// The name of the secret with a file of the project.

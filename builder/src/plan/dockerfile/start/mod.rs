@@ -517,12 +517,14 @@ impl Planner<'_> {
             }
             App::JavaScript(file) => file,
         };
-        let has_http = facts.package.has_server()
-            || facts
-                .package
-                .dependencies()
-                .any(|(name, _)| is_among("@nestjs/core @hapi/hapi next nuxt", name))
-            || facts.paths().any(|path| facts.is_server_source(path));
+        let has_http = || {
+            facts.package.has_server()
+                || facts
+                    .package
+                    .dependencies()
+                    .any(|(name, _)| is_among("@nestjs/core @hapi/hapi next nuxt", name))
+                || facts.paths().any(|path| facts.is_server_source(path))
+        };
         let is_default = !is_own
             || service.command.last().is_some_and(|it| {
                 is_among("start dev start:dev start:prod", it.rsplit(' ').next().unwrap_or(it))
@@ -532,9 +534,9 @@ impl Planner<'_> {
         let has_sockets = facts
             .text(file)
             .is_some_and(|it| ["net\"", "net'", "dgram"].iter().any(|name| it.contains(name)));
-        (is_reached && (has_http || !has_sockets))
+        (is_reached && (!has_sockets || has_http()))
             || (facts.is_server_source(file) && server.options.arguments.is_empty() && !is_worker)
-            || (is_default && (has_http || service.name.is_empty()) && !is_worker)
+            || (is_default && (service.name.is_empty() || has_http()) && !is_worker)
     }
 
     fn command(&self, step: &Step, root: &str) -> Result<Vec<String>, String> {
