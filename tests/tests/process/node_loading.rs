@@ -35,6 +35,7 @@ fn modules_load_as_in_node_in_javascript() -> Result<()> {
         shell(&daemon, "skep run --rm app:1 node writers.cjs")?,
         "impatient SQLITE_BUSY\ndeadlock SQLITE_BUSY\nfirst ok\nsecond ok\nclose ok\n"
     );
+    assert_eq!(shell(&daemon, "skep run --rm app:1 node old/open.cjs")?, "ok\n");
     assert_eq!(shell(&daemon, "skep run --rm app:1 node heap.cjs")?, "true\n");
     // Node.js 20 has none to compare with.
     assert_eq!(shell(&daemon, "skep run --rm app:1 node zstd.cjs")?, "true\nhello\n");

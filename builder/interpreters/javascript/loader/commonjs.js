@@ -162,6 +162,10 @@ function resolveFilename(specifier, parent, _, options) {
 /** @param {string} specifier @param {any} parent @param {boolean} [isMain] */
 function loadModule(specifier, parent, isMain) {
   if (specifier.endsWith("/better_sqlite3.node")) return load("bindings")("better_sqlite3");
+  // In its older versions, sqlite3's main file itself asks node-pre-gyp where its addon is.
+  if (specifier.endsWith("node-pre-gyp") && parent?.filename?.endsWith("/sqlite3/lib/sqlite3.js"))
+    return { find: () => "/node_sqlite3.node" };
+  if (specifier === "/node_sqlite3.node") return load("bindings")("node_sqlite3.node");
   const file = Module._resolveFilename(specifier, parent, isMain);
   const known = file.startsWith("node:") ? undefined : Module._cache[file];
   if (known) return known.exports;
