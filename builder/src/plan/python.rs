@@ -7,6 +7,7 @@
 //! | a target that is a command line | the one that the program serves |
 //! | a usual file with `app`, `application` or a factory | the first; Django's `wsgi.py` comes first |
 //! | a usual file or a script of its own that starts a server | the one that it serves |
+//! | only one such app, deeper in its packages | that one |
 //! | other Python files, and nothing of another language | none: the image runs commands |
 //!
 //! [`python_program`] decides whether an app that was found needs the program around it.
@@ -216,6 +217,8 @@ pub(super) fn detect_in(
     let sign = sign.filter(|_| !OTHER_LANGUAGES.iter().any(|file| names.contains(file)));
     let Some(target) = entry else {
         let found = candidates(facts, &root).iter().find_map(|it| find_app(facts, &root, it));
+        let is_last_resort = sign.is_some() && usual_launcher(facts, &root).is_none();
+        let found = found.or_else(|| is_last_resort.then(|| only_deep_app(facts, &root))?);
         let found = found.map(|(app, origin)| (Some(app), origin));
         let found = found.or_else(|| Some((None, Origin::file(format!("{root}{}", sign?)))));
         return Ok(found.map(|(app, origin)| {
@@ -243,6 +246,15 @@ pub(super) fn detect_in(
     let launcher = script.map(|file| vec!["python".to_owned(), format!("/app/{file}")]);
     let entry = Entry { launcher: launcher.unwrap_or_default(), ..Entry::new(app, root) };
     Ok(Some((entry, Origin::Target)))
+}
+
+/// The project's only app in a usual file at any depth.
+fn only_deep_app(facts: &Facts, root: &str) -> Option<(String, Origin)> {
+    let files = source_paths(facts).filter_map(|it| it.to_str()?.strip_prefix(root));
+    let modules = files.map(|file| module_name(file.strip_prefix("src/").unwrap_or(file)));
+    let usual = modules.filter(|it| it.rsplit('.').next().is_some_and(|it| MODULES.contains(&it)));
+    let mut apps = usual.filter_map(|module| find_app(facts, root, &module));
+    apps.next().filter(|_| apps.next().is_none())
 }
 
 fn candidates(facts: &Facts, root: &str) -> Vec<String> {

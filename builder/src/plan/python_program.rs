@@ -5,7 +5,7 @@
 //! |---|---|
 //! | starts the server whenever it is imported | runs the program |
 //! | only starts the server, or the app is in `wsgi.py` or `asgi.py` | imports the app |
-//! | adds routes | runs the program, if it knows the command |
+//! | adds routes, or only creates its tables | runs the program, if it knows the command |
 //! | does other work in a function, with the app of a factory and without `debug=True` | the same |
 //! | does other work, which may be only for development | imports the app, and warns |
 
@@ -238,7 +238,11 @@ impl<'a> Program<'a> {
         let server = &self.statements[self.server];
         let is_in_function = !["", MAIN].contains(&server.block.as_str());
         let is_unusual = self.is_factory && is_in_function && !server.code.contains("debug=True");
+        let creates_tables = |it: &Statement| it.code.contains(".create_all(");
+        let is_for_tables =
+            |it: &Statement| creates_tables(it) || it.code.contains(".app_context()");
         self.work().any(|it| is_unusual || adds_routes(&it.code))
+            || (self.work().any(creates_tables) && self.work().all(is_for_tables))
     }
 
     fn may_need_arguments(&self) -> bool {

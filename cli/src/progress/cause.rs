@@ -157,12 +157,15 @@ async fn log_tail(client: &Client, task: &Task) -> CliResult<String> {
     Ok(excerpt(&lines))
 }
 
-/// The last lines, after the message of a panic that began before them.
+/// The last lines, after the message of a panic or of a JavaScript stack that began before them.
 fn excerpt(lines: &[String]) -> String {
     let (earlier, last) = lines.split_at(lines.len().saturating_sub(LOG_LINES_MAX));
     let is_panic = |it: &String| it.starts_with("panic: ") || it.starts_with("fatal error: ");
     let mut shown = Vec::new();
-    if let Some(at) = earlier.iter().rposition(is_panic) {
+    let is_frame = |it: &String| it.starts_with("    at ");
+    let message =
+        earlier.iter().rposition(|it| !is_frame(it)).filter(|_| last.iter().take(1).any(is_frame));
+    if let Some(at) = earlier.iter().rposition(is_panic).or(message) {
         shown.push(earlier[at].as_str());
         shown.extend((at + 1 < earlier.len()).then_some("..."));
     }
@@ -218,5 +221,7 @@ mod tests {
             let lines = [vec![first.to_owned()], vec!["frame".to_owned(); frames]].concat();
             assert_eq!(excerpt(&lines), format!("{expected}{last}"));
         }
+        let lines = [vec!["Error: a".to_owned()], vec!["    at b".to_owned(); 30]].concat();
+        assert!(excerpt(&lines).starts_with("\n  | Error: a\n  | ...\n  |     at b"));
     }
 }

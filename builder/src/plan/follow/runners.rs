@@ -1,4 +1,4 @@
-//! The arguments of `concurrently` and `npm-run-all`, which start several commands.
+//! The arguments of `concurrently`, `npm-run-all` and `nodemon --exec`, which start other command lines.
 
 use super::is_among;
 
@@ -13,6 +13,11 @@ pub(super) fn lines(
     words: &[&str],
     scripts: &[&str],
 ) -> Option<Vec<(String, bool)>> {
+    if let [.., "--exec" | "-x", line] = words
+        && (program == "nodemon" && line.contains(' '))
+    {
+        return Some(vec![((*line).to_owned(), false)]);
+    }
     let is_concurrently = is_among("concurrently conc", program);
     (is_concurrently || is_among("npm-run-all run-p run-s", program)).then_some(())?;
     let is_serial = words.windows(2).any(|it| matches!(it, ["-m" | "--max-processes", "1"]));

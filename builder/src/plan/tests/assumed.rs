@@ -34,6 +34,11 @@ fn each_program_of_a_start_script_runs_or_stops_the_build() {
             "web: ; web-2: node jobs.js",
             false,
         ),
+        (
+            "nodemon -x 'node migrate.js && node api.js'",
+            "migrate: node migrate.js; web:  <migrate",
+            false,
+        ),
         ("run-p jobs api", "web: ; web-2: node jobs.js", false),
         ("run-p 'j*' api", "web: ; web-2: node jobs.js", false),
         ("npm-run-all jobs --parallel api", "migrate: node jobs.js; web:  <migrate", false),

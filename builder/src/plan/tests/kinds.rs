@@ -86,6 +86,12 @@ fn the_files_and_the_target_select_a_python_app() {
         ("b/manage.py>|b/s/asgi.py>app = 1", "b/s/asgi.py", "`s.asgi:app` in b/"),
         ("b/manage.py>|b/s/wsgi.py>application = 1|app.py>app = 1", "", "`app:app`"),
         ("job.py>apple = 1\n  app = 1", "python:", "scripts"),
+        (
+            "pyproject.toml>|src/a/b/c/application.py>def create_app():",
+            "",
+            "`a.b.c.application:create_app()`",
+        ),
+        ("job.py>|a/b/app.py>app = 1|a/c/app.py>app = 1", "", "error"),
         ("job.py>|package.json>{}", "", "error"),
         ("job.py>|package.json>{}|server.js>", "server.js", "JavaScript"),
         ("job.py>|app.py>app = 1", "job.py", "scripts"),

@@ -153,6 +153,8 @@ the pages.\"\"\"
         (run("register_all(app)"), "", "python run.py"),
         (run("app.config['A'] = 1"), "", "run.py:2"),
         (run("print('a')"), "", ""),
+        (run("with app.app_context():\n  db.create_all()"), "", "python run.py"),
+        (run("db.drop_all()\ndb.create_all()"), "", "run.py:2"),
         (run("app.mount(a)").replace("run.py", "demo.py"), "", "demo.py:2"),
         (
             run("app.mount(a)")
