@@ -33,7 +33,7 @@ const CONTAINERIGNORE: &str = ".containerignore";
 
 impl<'a> Job<'a> {
     /// The path or text of the file that the user names, or else the context's own.
-    pub(super) fn dockerfile(&self) -> Option<&'a str> {
+    pub(in crate::perform) fn dockerfile(&self) -> Option<&'a str> {
         match self.docker.file {
             "" => dockerfile::default_name(|name| self.context.join(name).is_file()),
             file => Some(file),

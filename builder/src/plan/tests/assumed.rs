@@ -122,6 +122,9 @@ fn an_app_gets_its_env_files_as_secrets() {
         let targets = stack.services["web"].secrets.iter().map(|it| it.target.as_str());
         assert_eq!(Vec::from_iter(targets).join(" "), expected, "{files}");
     }
+    let project = project(".env>A=1|package.json>{}|unusual.js>listen()");
+    let (stack, _) = adapted(project.path(), "unusual.js", &mut Report::default()).unwrap();
+    assert_eq!(stack.services["web"].secrets.len(), 1);
 }
 
 #[test]
@@ -135,13 +138,14 @@ fn no_value_of_an_env_file_becomes_a_setting_or_reaches_another_path() {
 }
 
 #[test]
-fn the_mode_of_a_loaded_env_file_replaces_the_default() {
-    for (package, expected) in [("dotenv", Some("test")), ("express", None)] {
+fn the_mode_and_port_of_a_loaded_env_file_replace_the_defaults() {
+    for (package, expected) in [("dotenv", "test 3"), ("express", "")] {
         let package = json!({ "dependencies": { package: "1" } });
-        let project = project(&format!("{NODE}|.env>NODE_ENV=test\nKEY=a|package.json>{package}"));
+        let project =
+            project(&format!("{NODE}|.env>NODE_ENV=test\nKEY=a\nPORT=3|package.json>{package}"));
         let (stack, _) = adapted(project.path(), "", &mut Report::default()).unwrap();
         let values = stack.services["web"].environment.values().flatten().map(String::as_str);
-        assert_eq!(Vec::from_iter(values), Vec::from_iter(expected));
+        assert_eq!(Vec::from_iter(values).join(" "), expected);
     }
 }
 

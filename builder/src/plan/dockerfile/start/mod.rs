@@ -238,12 +238,13 @@ pub(crate) fn decide(
     if let Base::Node | Base::Python = layout.base {
         let script = planner.split((words, &origin), reading, &start.launch, &scripts, report);
         planner.interpreted(script, origin, &mut start, report)?;
-        if start.app.is_some() || planner.usual_app().is_some() {
+        let has_target = is_in_place && !layout.target.1.is_empty();
+        if start.app.is_some() || has_target || planner.usual_app().is_some() {
             planner.add_secrets(context, &named, &mut start, report);
         }
         start.must_serve = is_in_place && service.is_generated && service.is_reached;
         start.must_serve &= start.launch.command.is_empty() && layout.target.1.is_empty();
-        if service.is_line() || (is_in_place && !layout.target.1.is_empty()) {
+        if service.is_line() || has_target {
             // The image is that of all lines, or of the target.
             start.app = None;
             start.line.take_if(|_| service.is_line());

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{MODE, Planner, Start};
+use super::{MODE, PORT, Planner, Start};
 use crate::diagnostics::{Origin, Report};
 use crate::formats::package::PACKAGE;
 use crate::plan::dockerfile::Base;
@@ -78,7 +78,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Django's settings usually need an env file's values to load. JavaScript's default mode would hide the file's.
+    /// Django's settings usually need an env file's values to load. JavaScript's defaults would hide the file's.
     fn take_values(&self, text: &str, start: &mut Start) {
         let package = self.facts.text(PACKAGE).unwrap_or_default();
         let is_loaded =
@@ -86,7 +86,7 @@ impl Planner<'_> {
         for (name, value) in skep_compose::dotenv(text).unwrap_or_default() {
             match self.layout.base {
                 Base::Python => start.moved.entry(name).or_insert(value),
-                Base::Node if name == MODE && is_loaded && self.is_assumed => {
+                Base::Node if [MODE, PORT.0].contains(&&*name) && is_loaded && self.is_assumed => {
                     start.launch.variables.entry(name).or_insert(value)
                 }
                 _ => continue,
