@@ -17,7 +17,7 @@ use super::{Request, python_command};
 use crate::diagnostics::{Effect, Origin, Report};
 
 /// The service of a program that serves nothing.
-const WORKER: &str = "worker";
+pub(super) const WORKER: &str = "worker";
 const UNUSED: Effect = Effect::new(
     "the program runs without that setting",
     "if it needs the setting, make it in the app's code or in the service",

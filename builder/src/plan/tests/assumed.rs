@@ -81,11 +81,27 @@ fn each_line_of_a_procfile_runs_or_stops_the_build() {
             "migrate: python migrate.py <release; release: python migrate.py; web:  <release <migrate",
             false,
         ),
+        ("release: python app.py ¦ psql", "web: ", true),
         ("worker: rq worker", "web: ", true),
         ("web: python jobs.py & gunicorn app:app", "web: ; web-2: python jobs.py", false),
     ] {
         let found = services(&format!("{FLASK}|Procfile>{lines}"));
         assert_eq!(found, (expected.to_owned(), stops), "{lines}");
+    }
+}
+
+#[test]
+fn a_service_of_an_override_file_is_no_line_of_a_procfile() {
+    for (name, command) in [("web", ""), ("admin", ""), ("admin", "gunicorn app:app")] {
+        let command = command.split_whitespace().map(str::to_owned).collect();
+        let service = Invocation {
+            name: name.to_owned(),
+            command,
+            is_generated: true,
+            ..Invocation::default()
+        };
+        let start = start_of(project(FLASK).path(), "", &service, &mut Report::default());
+        assert!(!start.unwrap().unwrap().launch.is_dropped, "{service:?}");
     }
 }
 

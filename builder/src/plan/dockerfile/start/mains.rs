@@ -39,6 +39,7 @@ impl Planner<'_> {
         all.truncate(first.map_or(usize::MAX, |at| at + 1));
         if let [.., server, filter] = &all[..]
             && (self.is_assumed && reading.obstacle.as_ref().is_some_and(|it| it.contains("`|`")))
+            && (!self.service.is_line() && self.app_of(filter).is_none())
             && (server.command.usage == Usage::Examined && self.app_of(server).is_some())
         {
             let Command { step, origin, .. } = &filter.command;
@@ -53,8 +54,9 @@ impl Planner<'_> {
         let is_open = mains.is_empty() && reading.doubt.is_some();
         let last =
             all.iter().rposition(|it| is_open && self.is_server(it)).map(|at| all.remove(at));
-        let is_other =
-            |it: &mut Program| last.is_some() && !it.command.is_certain && self.is_server(it);
+        let is_other = |it: &mut Program| {
+            last.is_some() && !(it.command.is_certain || it.command.is_beside) && self.is_server(it)
+        };
         mains.extend(all.extract_if(.., is_other));
         mains.extend(last);
         mains.reverse();
@@ -68,24 +70,26 @@ impl Planner<'_> {
         Script { words, doubt, wrapper: reading.wrapper, earlier: all, mains }
     }
 
-    /// Of the programs that run side by side, takes the first that is most like a server.
+    /// Of the programs that run side by side, takes the first that is most like a server, if that is in the background.
     fn among_parallel(&self, all: &mut Vec<Program>) -> Option<Program> {
         let first = all.iter().position(|it| it.command.is_beside)?;
         let last = all.iter().rposition(|it| self.is_own(it)).filter(|at| *at >= first)?;
         let rank = |at: &usize| {
             let it = &all[*at];
-            let is_worker = it.pattern.iter().any(|word| processes::is_worker(word));
+            let is_worker =
+                !self.service.has_command() && it.pattern.iter().any(|it| processes::is_worker(it));
             (self.is_server(it), self.app_of(it).is_some(), !is_worker, !it.command.is_background)
         };
         let others =
             (first..last).filter(|at| all[*at].command.is_beside && self.is_own(&all[*at]));
         let main = others.chain([last]).rev().max_by_key(rank)?;
+        all[main].command.is_beside.then_some(())?;
         let Command { is_certain, is_beside, is_background, .. } = &mut all[last].command;
         if main != last && std::mem::take(is_certain) {
             (*is_beside, *is_background) = (true, true);
         }
         let mut main = all.remove(main);
-        main.command.is_certain |= main.command.is_beside;
+        main.command.is_certain = true;
         Some(main)
     }
 

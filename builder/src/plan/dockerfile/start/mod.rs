@@ -26,7 +26,7 @@ use crate::formats::script::{Variables, Word};
 use crate::plan::follow::{self, Command, Members, World, is_among};
 use crate::plan::kind::{self, App, Kind};
 use crate::plan::launch::{Server, Step, option};
-use crate::plan::project::{self, Project, RELEASE};
+use crate::plan::project::{self, Project, RELEASE, WEB};
 use crate::plan::python::{self, Entry};
 use crate::plan::{Request, framework, javascript, processes, python_command, sqlite, tools};
 
@@ -164,14 +164,15 @@ impl Invocation {
         !(self.command.is_empty() && self.entrypoint.is_empty())
     }
 
-    /// Whether it stands for a Procfile's line other than `web`.
+    /// Whether it stands for a Procfile's line other than `web`. An override file can add other services.
     fn is_line(&self) -> bool {
-        self.is_generated && !self.is_reached
+        let is_own = |program: &String| program == "sh" || self.name == processes::WORKER;
+        self.is_generated && self.name != WEB && self.command.first().is_some_and(is_own)
     }
 
     /// Whether each of its commands is a migration.
     pub(crate) fn is_release(&self) -> bool {
-        self.is_generated && self.name == RELEASE
+        self.is_line() && self.name == RELEASE
     }
 
     /// Whether its command needs to be followed even without a Dockerfile.
@@ -242,7 +243,7 @@ pub(crate) fn decide(
         if start.app.is_some() || has_target || planner.usual_app().is_some() {
             planner.add_secrets(context, &named, &mut start, report);
         }
-        start.must_serve = is_in_place && service.is_generated && service.is_reached;
+        start.must_serve = is_in_place && service.is_generated && service.name == WEB;
         start.must_serve &= start.launch.command.is_empty() && layout.target.1.is_empty();
         if service.is_line() || has_target {
             // The image is that of all lines, or of the target.
