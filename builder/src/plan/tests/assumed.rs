@@ -155,13 +155,17 @@ fn no_value_of_an_env_file_becomes_a_setting_or_reaches_another_path() {
 
 #[test]
 fn the_mode_and_port_of_a_loaded_env_file_replace_the_defaults() {
+    let procfile = "Procfile>web: node migrate.js && concurrently 'node api.js' 'node jobs.js'";
     for (package, expected) in [("dotenv", "test 3"), ("express", "")] {
         let package = json!({ "dependencies": { package: "1" } });
-        let project =
-            project(&format!("{NODE}|.env>NODE_ENV=test\nKEY=a\nPORT=3|package.json>{package}"));
-        let (stack, _) = adapted(project.path(), "", &mut Report::default()).unwrap();
-        let values = stack.services["web"].environment.values().flatten().map(String::as_str);
-        assert_eq!(Vec::from_iter(values).join(" "), expected);
+        let files =
+            format!("{NODE}|{procfile}|.env>NODE_ENV=test\nKEY=a\nPORT=3|package.json>{package}");
+        let (stack, _) = adapted(project(&files).path(), "", &mut Report::default()).unwrap();
+        for name in ["web", "migrate", "web-2"] {
+            let own = stack.services[name].environment.iter().filter(|it| it.0 != "SKEP_COMPANION");
+            let values = Vec::from_iter(own.filter_map(|it| it.1.as_deref()));
+            assert_eq!(values.join(" "), expected, "{name}");
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{MODE, PORT, Planner, Start};
+use super::{Launch, MODE, PORT, Planner, Start};
 use crate::diagnostics::{Origin, Report};
 use crate::formats::package::PACKAGE;
 use crate::plan::dockerfile::Base;
@@ -84,13 +84,16 @@ impl Planner<'_> {
         let is_loaded =
             ["dotenv", "env-file", "@nestjs/config"].iter().any(|it| package.contains(it));
         for (name, value) in skep_compose::dotenv(text).unwrap_or_default() {
-            match self.layout.base {
-                Base::Python => start.moved.entry(name).or_insert(value),
-                Base::Node if [MODE, PORT.0].contains(&&*name) && is_loaded && self.is_assumed => {
-                    start.launch.variables.entry(name).or_insert(value)
+            if self.layout.base == Base::Python {
+                start.moved.entry(name).or_insert(value);
+            } else if [MODE, PORT.0].contains(&&*name) && is_loaded && self.is_assumed {
+                // The mode often selects the database, so all its programs need the same one.
+                let Launch { variables, migrations, companions, .. } = &mut start.launch;
+                let others = migrations.iter_mut().chain(companions).map(|it| &mut it.variables);
+                for variables in others.chain([variables]) {
+                    variables.entry(name.clone()).or_insert_with(|| value.clone());
                 }
-                _ => continue,
-            };
+            }
         }
     }
 }
