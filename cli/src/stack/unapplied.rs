@@ -14,15 +14,19 @@ const LIST: [&str; 4] = ["python", "manage.py", "showmigrations", "--plan"];
 /// Asks a task of the `service`. `is_local` is set under `skep up`.
 pub(super) async fn check(client: &Client, service: &str, is_local: bool) {
     let listed = tokio::time::timeout(TIME_MAX, in_service::output(client, service, &LIST)).await;
-    let Ok(Ok(listed)) = listed else {
-        return out::note(&format!("The migrations of {service} were not checked"));
-    };
-    warning(service, &String::from_utf8_lossy(&listed), is_local)
-        .iter()
-        .for_each(|it| out::note(it));
+    let listed = listed.ok().and_then(Result::ok).unwrap_or_default();
+    let lines = warning(service, &String::from_utf8_lossy(&listed), is_local);
+    lines.iter().for_each(|it| out::note(it));
 }
 
 fn warning(service: &str, listed: &str, is_local: bool) -> Vec<String> {
+    // A command that fails, as without its database, lists nothing.
+    if !["[X]", "[ ]", "(no migrations)"].iter().any(|it| listed.contains(it)) {
+        let command = LIST.join(" ");
+        return vec![format!(
+            "The migrations of {service} were not checked: `{command}` gave no list"
+        )];
+    }
     let lacking =
         listed.lines().filter_map(|line| line.strip_prefix("[ ]")?.trim().split('.').next());
     let (count, apps) = (lacking.clone().count(), Vec::from_iter(BTreeSet::from_iter(lacking)));
@@ -47,4 +51,6 @@ fn only_unapplied_migrations_are_named() {
     assert_eq!(lines[0], "Warning: the database of a_web lacks migrations: 3 of blog, shop");
     assert!(lines[1].ends_with(": skep --context up service run a_web python manage.py migrate"));
     assert_eq!(warning("a_web", "[X]  auth.0001_initial\n", false), [""; 0]);
+    assert_eq!(warning("a_web", "(no migrations)\n", false), [""; 0]);
+    assert!(warning("a_web", "", false)[0].contains("were not checked"));
 }
