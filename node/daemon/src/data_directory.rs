@@ -132,6 +132,7 @@ impl DataDirectory {
         self.erase_manager()?;
         self.erase(&self.certificates())?;
         self.erase(&self.worker().join("logs"))?;
+        self.erase(&self.removals())?;
         self.erase_assignment_cache()?;
         self.erase(&spare::path(&self.managers()))?;
         self.erase(&self.managers())
@@ -214,6 +215,11 @@ impl DataDirectory {
     /// The encryption key of the cached assignments, unless another file is configured.
     pub(crate) fn seal_key(&self) -> PathBuf {
         self.root.join("seal.key")
+    }
+
+    /// The removals of volumes that the audit log lacks so far.
+    pub(crate) fn removals(&self) -> PathBuf {
+        self.root.join("removals")
     }
 
     /// Components by digest.

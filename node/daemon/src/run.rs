@@ -166,6 +166,7 @@ async fn resume_and_listen(
     serving: &CancellationToken,
 ) -> Result<()> {
     swarm.start().await?;
+    crate::removal_log::resume(swarm);
     routes.set_metrics(metrics::router(swarm.clone()));
     let config = &swarm.machine().config;
     let mut places = listen::open(config, routes, serving).await?;

@@ -151,7 +151,7 @@ fn a_node_that_is_unknown_offline_or_turned_off_is_named_and_nothing_is_removed(
 
 #[test]
 fn a_removal_on_a_node_itself_is_audited_under_its_name() -> Result<()> {
-    let (mut manager, device) = with_device()?;
+    let (mut manager, mut device) = with_device()?;
     let here = |line: &str| {
         let mut client = std::process::Command::new(skep_tests::binary()?);
         device.run(client.args(["-H", &device.host()]).args(line.split(' ')))?.ok()
@@ -161,11 +161,14 @@ fn a_removal_on_a_node_itself_is_audited_under_its_name() -> Result<()> {
     }
     manager.stop()?;
     here("volume rm --force c")?;
+    device.stop()?;
+    device.restart()?;
     manager.restart()?;
     let log = || skep(&manager, "events --audit --format {{.Name}}:{{.Changes}}")?.ok();
     let last = "node device:remove volume \"c\" on node device\n";
     let log = wait_for("the repeated report", log, |log| log.contains(last))?;
     let pruned = r#"node device:remove volume "a" on node device, remove volume "b" on node"#;
-    ensure!(log.contains(pruned), "{log}");
-    Ok(())
+    ensure!(log.matches(pruned).count() == 1, "{log}");
+    let pending = || Ok(std::fs::read_dir(device.data().join("removals"))?.count());
+    wait_for("no pending report", pending, |count| *count == 0).map(drop)
 }
