@@ -14,7 +14,6 @@ pub(crate) use self::review::{Outcome, Review};
 use crate::api::Api;
 use crate::failure::{Failure, refusal};
 use crate::removal::{self, Removal};
-use crate::revert::revert;
 use crate::settings::{self, Settings};
 
 /// A change applies to the stored service, which managers also write while an update proceeds.
@@ -35,8 +34,6 @@ pub(crate) enum Act {
     Remove(Removal),
     /// `skep service rollback`
     Rollback { service: String, to: Option<u64> },
-    /// The same for its code alone
-    Revert { service: String },
     /// `skep stack rollback --to`
     RollbackStack { stack: String, revision: String },
     /// `skep tenant suspend` and `skep tenant resume`
@@ -100,7 +97,6 @@ async fn perform(api: Api, act: &Act) -> Result<Outcome> {
         Act::Rollback { service, to } => {
             roll_back(&api, &find(&api, service.clone()).await?, *to).await
         }
-        Act::Revert { service } => revert(&api, service.clone()).await,
         Act::RollbackStack { stack, revision } => {
             let name = pb::RevisionName { stack: stack.clone(), revision: revision.clone() };
             call(api, Call::RestoreRevision(name)).await
@@ -174,7 +170,7 @@ pub(crate) async fn update(
 }
 
 /// Returns to the version `to`, or else to the previous one.
-pub(crate) async fn roll_back(api: &Api, service: &Service, to: Option<u64>) -> Result<Outcome> {
+async fn roll_back(api: &Api, service: &Service, to: Option<u64>) -> Result<Outcome> {
     let request = pb::UpdateServiceRequest {
         id: service.id.to_string(),
         version: service.meta.version,

@@ -34,7 +34,6 @@ mod problems;
 mod project;
 mod removal;
 mod resources;
-mod revert;
 mod revisions;
 mod rollout;
 mod rotate;

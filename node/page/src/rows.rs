@@ -118,7 +118,6 @@ pub(crate) fn service(
         "wanted": wanted,
         "asleep": service.is_asleep(),
         "previous": service.previous.is_some(),
-        "revertible": crate::revert::earlier_image(service).is_some(),
         "updated": millis(service.meta.updated_at),
         "update": update,
         "why": why,
@@ -134,7 +133,7 @@ pub(crate) fn service(
 }
 
 /// Whether the editor can open it.
-pub(crate) fn has_sources(service: &Service) -> bool {
+fn has_sources(service: &Service) -> bool {
     service.workload.as_ref().is_some_and(|it| !it.content.is_compiled())
 }
 

@@ -56,7 +56,7 @@ const REFUSED: &str = r#"
     POST /api/rotate/secrets/@ x | POST /api/rotate/configs/@ x
     POST /api/act {"act":"scale","service":"@","replicas":0}
     POST /api/act {"act":"image","service":"@","image":"ann/app:1"}
-    POST /api/act {"act":"rollback","service":"@"} | POST /api/act {"act":"revert","service":"@"}
+    POST /api/act {"act":"rollback","service":"@"}
     GET /api/rollout?service=@ | POST /api/rollout {"act":"abort","service":"@"}
     GET /api/service?service=@ | POST /api/act {"act":"rollback","service":"@","to":0}
     GET /api/upgrade | GET /api/targets | POST /api/targets {"act":"pin","node":"@"}
