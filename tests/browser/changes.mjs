@@ -44,8 +44,8 @@ skep("tenant create --expires 2040-06-30 ann");
 await go("tenants/ann");
 await page.getByLabel("Extend by").selectOption("1 day");
 await button("Extend").click();
-await said("Changed the expiry of ann");
-await page.route("**/api/tenants", (route) => (posts += Number(route.request().method() === "POST"), route.continue()));
+await said(/Tenant ann expires at 2040-07-0\d/);
+await page.route("**/api/act?*", (route) => (posts += Number(route.request().method() === "POST"), route.continue()));
 await button("Extend").dispatchEvent("click", { detail: 2 });
 
 console.log("a request that changes nothing says so");

@@ -36,6 +36,13 @@ impl Inner {
             *performance.effects.lock() = Effects::of(view, plan, self.stack.as_deref());
         }
     }
+
+    /// Omits a loss of the last plan that the handler makes up for.
+    pub(super) fn omit_loss(&self, loss: Option<&String>) {
+        if let Some(performance) = &self.performance {
+            performance.effects.lock().losses.retain(|it| Some(it) != loss);
+        }
+    }
 }
 
 impl Control {
@@ -103,6 +110,7 @@ impl Control {
                     pb::RestoreRevisionRequest { stack, revision, dry_run, ..Default::default() };
                 *warnings = call!(restore_revision(it)).warnings;
             }
+            Call::RestoreVersion(it) => *warnings = call!(restore_version(it)).warnings,
             Call::PinNode(it) => *warnings = call!(pin_node(it)).warnings,
             Call::UnpinNode(it) => *warnings = call!(unpin_node(it)).warnings,
             Call::UpdateNow(it) => {
@@ -148,6 +156,7 @@ fn method_of(call: &Call) -> (&'static str, &'static str) {
         Call::PinNode(_) => ("Operations", "PinNode"),
         Call::UnpinNode(_) => ("Operations", "UnpinNode"),
         Call::UpdateNow(_) => ("Operations", "UpdateNow"),
+        Call::RestoreVersion(_) => ("Hosting", "RestoreVersion"),
         Call::RemoveTenant(_) => ("Hosting", "RemoveTenant"),
         Call::UpdateTenant(_) => ("Hosting", "PutTenants"),
     }

@@ -216,7 +216,9 @@ impl Inner {
         };
         let provenance = Provenance::of_manager(&message, origin.map(RevisionOrigin::Save));
         let restored = self.update_to(&service, code, provenance).await;
-        self.release_saves(&store, &stack, &saves).await;
+        if !self.is_dry_run() {
+            self.release_saves(&store, &stack, &saves).await;
+        }
         restored
     }
 

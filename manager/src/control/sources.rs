@@ -301,6 +301,7 @@ impl Inner {
                     // The history has the code that this replaces.
                     let replaced = editing::replacement_warning(&service, &image);
                     warnings.retain(|it| Some(it) != replaced.as_ref());
+                    self.omit_loss(replaced.as_ref());
                     warnings.extend(warning);
                     return Ok(pb::SaveSourcesResponse { image, warnings });
                 }

@@ -15,6 +15,7 @@ use crate::api::Api;
 use crate::failure::{Failure, refusal};
 use crate::removal::{self, Removal};
 use crate::settings::{self, Settings};
+use crate::tenants::{Expiry, set_expiries};
 
 /// A change applies to the stored service, which managers also write while an update proceeds.
 const ATTEMPTS_MAX: usize = 5;
@@ -38,6 +39,8 @@ pub(crate) enum Act {
     RollbackStack { stack: String, revision: String },
     /// `skep tenant suspend` and `skep tenant resume`
     Suspend { tenant: String, suspended: bool },
+    /// `skep tenant update --expires`
+    Expire { tenants: Vec<Expiry> },
     /// `skep node update --availability`
     Availability { node: String, to: Taking },
     /// `skep node promote` and `skep node demote`
@@ -109,6 +112,7 @@ async fn perform(api: Api, act: &Act) -> Result<Outcome> {
             )
             .await
         }
+        Act::Expire { tenants } => set_expiries(&api, tenants).await,
         Act::Availability { node, to } => {
             let availability = match to {
                 Taking::Active => Availability::Active,

@@ -57,7 +57,7 @@ impl Backend {
             .route("/api/revisions", get(revisions::list))
             .route("/api/rollout", get(rollout::status).post(rollout::act))
             .route("/api/routes", get(routes::list))
-            .route("/api/tenants", get(tenants::list).post(tenants::put))
+            .route("/api/tenants", get(tenants::list).post(tenants::create))
             .route("/api/tenants/templates", get(tenants::templates))
             .route("/api/tenants/usage", get(tenants::usage))
             .route("/api/invitations", get(invitations::list).post(invitations::create))

@@ -121,11 +121,8 @@ pub(crate) async fn save(
         edit.upload.insert(path, data);
     }
     let saved = api.hosting().save_project(edit).await;
-    Ok(show_saved(saved.map_err(refused)?.get_ref()))
-}
-
-pub(crate) fn show_saved(saved: &pb::SaveSourcesResponse) -> Json<Value> {
-    Json(json!({ "image": saved.image, "warnings": saved.warnings }))
+    let saved = saved.map_err(refused)?.into_inner();
+    Ok(Json(json!({ "image": saved.image, "warnings": saved.warnings })))
 }
 
 /// The project with the draft's changes, even those that a save would refuse.

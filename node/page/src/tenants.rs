@@ -8,7 +8,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use skep_api::Quota;
 use skep_wire::pb;
+use skep_wire::pb::perform_request::Call;
 
+use crate::actions::{Outcome, call};
 use crate::api::Api;
 use crate::auth::Token;
 use crate::failure::{Failure, refused};
@@ -26,26 +28,53 @@ pub(crate) async fn usage(State(api): State<Api>) -> Result<Json<Value>, Failure
 }
 
 #[derive(Deserialize)]
-pub(crate) struct Change {
+pub(crate) struct NewTenant {
     name: String,
     #[serde(default)]
-    create: bool,
-    #[serde(default)]
     settings: BTreeMap<String, String>,
-    suspended: Option<bool>,
 }
 
-/// Creates or changes a tenant. Only this response has a new tenant's token.
-pub(crate) async fn put(
+/// Only this response has the tenant's token.
+pub(crate) async fn create(
     State(api): State<Api>,
-    Json(Change { name, create, settings, suspended }): Json<Change>,
+    Json(NewTenant { name, settings }): Json<NewTenant>,
 ) -> Result<Json<Value>, Failure> {
-    let token = create.then(Token::generate).transpose()?;
-    let proof = token.as_ref().map(Token::proof).unwrap_or_default();
-    let tenants = vec![pb::TenantChange { name, settings, proof, suspended }];
-    let request = pb::PutTenantsRequest { tenants, create, update: !create, dry_run: false };
+    let token = Token::generate()?;
+    let tenants = vec![pb::TenantChange { name, settings, proof: token.proof(), suspended: None }];
+    let request = pb::PutTenantsRequest { tenants, create: true, update: false, dry_run: false };
     let warnings = api.hosting().put_tenants(request).await.map_err(refused)?.into_inner().warnings;
-    Ok(Json(json!({ "token": token.map(|token| token.text), "warnings": warnings })))
+    Ok(Json(json!({ "token": token.text, "warnings": warnings })))
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Expiry {
+    name: String,
+    expires: String,
+    #[serde(default)]
+    resume: bool,
+}
+
+/// Each tenant is a write of its own, so a failure after the first change is a warning beside it.
+pub(crate) async fn set_expiries(api: &Api, tenants: &[Expiry]) -> skep_api::Result<Outcome> {
+    let mut all = Outcome::default();
+    for Expiry { name, expires, resume } in tenants {
+        let change = pb::TenantChange {
+            name: name.clone(),
+            settings: [("expires".to_owned(), expires.clone())].into(),
+            suspended: resume.then_some(false),
+            ..Default::default()
+        };
+        match call(api.clone(), Call::UpdateTenant(change)).await {
+            Ok(Outcome { changes, losses, warnings, .. }) => {
+                all.changes.extend(changes);
+                all.losses.extend(losses);
+                all.warnings.extend(warnings);
+            }
+            Err(error) if api.is_dry_run || all.changes.is_empty() => return Err(error),
+            Err(error) => all.warnings.push(format!("the change of {name}: {}", error.message)),
+        }
+    }
+    Ok(all)
 }
 
 /// The names of the templates for new tenants.

@@ -5,12 +5,13 @@ use axum::extract::{Query, State};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use skep_wire::pb;
+use skep_wire::pb::perform_request::Call;
 
-use crate::actions::Done;
+use crate::actions::{Done, Outcome, Review, call};
 use crate::api::Api;
 use crate::failure::{Failure, refused};
 use crate::rows::nanos_to_millis;
-use crate::sources::{Wanted, show_saved};
+use crate::sources::Wanted;
 
 #[derive(Deserialize)]
 pub(crate) struct Sharing {
@@ -38,10 +39,11 @@ pub(crate) async fn list(
 
 pub(crate) async fn restore(
     State(api): State<Api>,
+    Query(review): Query<Review>,
     Json(wanted): Json<Wanted>,
-) -> Result<Json<Value>, Failure> {
-    let restored = api.hosting().restore_version(pb::ProjectVersionName::from(wanted)).await;
-    Ok(show_saved(restored.map_err(refused)?.get_ref()))
+) -> Result<Json<Outcome>, Failure> {
+    let restoration = Call::RestoreVersion(pb::ProjectVersionName::from(wanted));
+    review.run(api, &|api| Box::pin(call(api, restoration.clone()))).await
 }
 
 /// The owner of a service that is shared with the caller.

@@ -4,7 +4,7 @@ import { post, say } from "./ask.js";
 import { h, render } from "./dom.js";
 
 /** A response of `node/page/src/actions/review.rs`. @typedef {{changes: string[], losses: string[], warnings: string[], digest: string | null}} Outcome */
-/** @typedef {{title: string, action: string, instead?: {label: string, run: () => void}}} Question */
+/** `notes` are effects in this browser, which the manager cannot know. @typedef {{title: string, action: string, notes?: string[], instead?: {label: string, run: () => void}}} Question */
 
 /** @type {Question} */
 const ABOUT_LOSSES = { title: "Make this change?", action: "Continue" };
@@ -75,7 +75,7 @@ export async function change(path, body, { question, done, failed = (message) =>
     }
     if (query.startsWith("confirmed")) text = "The swarm has changed meanwhile, so nothing was done. The request now has these effects.";
     if (!isWanted()) return say("Nothing changed: the request was not confirmed."), false;
-    if (!(await confirmed({ ...(question ?? ABOUT_LOSSES), text, items: [...changes, ...losses, ...warnings].map(capitalised) }))) return false;
+    if (!(await confirmed({ ...(question ?? ABOUT_LOSSES), text, items: [...changes, ...losses, ...warnings, ...(question?.notes ?? [])].map(capitalised) }))) return false;
     query = `confirmed=${digest}`;
   }
 }

@@ -1,6 +1,5 @@
 // Buttons that remove an object, and the restart of a service.
 
-import { say } from "./ask.js";
 import { change, changeButton } from "./confirm.js";
 import { h } from "./dom.js";
 import { may } from "./swarm.js";
@@ -10,18 +9,6 @@ const ROLES = {
   config: "config", image: "operator", network: "operator", node: "admin", secret: "config", service: "operator", stack: "operator",
   store: "operator", tenant: "admin", token: "admin", volume: "operator",
 };
-
-/**
- * Runs an action that has no dry run, and reports its outcome.
- * @param {string} success
- * @param {() => Promise<{warnings: string[]}>} action
- * @returns {Promise<boolean>} Whether it succeeded.
- */
-export function perform(success, action) {
-  return action().then(
-    ({ warnings }) => (say([success, ...warnings].join("\n")), true),
-    (error) => (say(error.message, "bad"), false));
-}
 
 /** A dependent, or the reason why some may be missing. @typedef {{text?: string, blocks?: boolean, unknown?: string}} Need */
 

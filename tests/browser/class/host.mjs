@@ -82,7 +82,8 @@ const ends = ["ann", "bob"].map(expiry);
 await button(host, "Extend all").dblclick();
 await said(host, /time of 1 visitor is extended by 1h[^]*leaves out 1 visitor of an earlier invitation/);
 await button(apart, "Extend these").click();
-await said(host, "Gave ann 1 hour more");
+await said(host, "Tenant ann expires at");
+await said(host, new Date(expiry("ann")).toISOString().slice(0, 19));
 assert.deepEqual(["ann", "bob"].map((name, index) => Math.round((expiry(name) - ends[index]) / 60_000)), [60, 60]);
 
 console.log("a spent total gets a warning, and an empty one is the default");

@@ -49,7 +49,7 @@ fn each_role_gets_only_the_records_that_it_may_see() -> Result<()> {
     let viewer = create(json!({ "name": "vera", "role": "viewer", "expires": "1d" }))?;
     let operator = create(json!({ "name": "otto", "role": "operator" }))?;
     let scoped = create(json!({ "name": "sam", "role": "operator", "stack": "blog" }))?;
-    let tenant = admin.ask("POST", "/api/tenants", r#"{"name":"ann","create":true}"#)?.json()?;
+    let tenant = admin.ask("POST", "/api/tenants", r#"{"name":"ann"}"#)?.json()?;
     let read = |user: &Visitor, path: &str| -> Result<Value> { user.ask("GET", path, "")?.json() };
     let waiter =
         json!([{ "text": "service shop_web (its `depends_on` names shop_db)", "blocks": false }]);

@@ -174,9 +174,18 @@ fn saves_stay_within_their_share_and_outlast_pruning_and_expiry() -> Result<()> 
     let ann = Guest { session: Visitor::enter(&url)?, ..ann };
     assert_eq!(ann.versions()?, versions);
     for (image, text) in &versions[5..] {
-        let restored = ann.post("/api/sources/versions", json!({ "image": image }))?;
-        assert_eq!(restored.0, 200, "{restored:?}");
+        let restore = |query: &str| -> Result<Value> {
+            let path = format!("/api/sources/versions?{query}");
+            Ok(serde_json::from_str(&ann.post(&path, json!({ "image": image }))?.1)?)
+        };
+        let planned = restore("ask=always")?;
+        // The history has the code that a restore replaces.
+        assert!(!planned.to_string().contains("replaces code"), "{planned}");
+        assert_ne!(&ann.get("/api/sources")?["image"], image);
+        let digest = planned["digest"].as_str().with_context(|| planned.to_string())?;
+        assert_eq!(restore(&format!("confirmed={digest}"))?["changes"], planned["changes"]);
         ann.serves(text.as_str().context("a text")?)?;
+        assert_eq!(restore("ask=always")?["changes"], json!([]));
     }
 
     shell(&daemon, "skep tenant suspend ann; skep tenant update --expires 1s ann")?;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{Availability, Node, NodeRole, Service, ServiceSpec, Tenant, UpdateState};
+use skep_api::{Availability, Node, NodeRole, Service, ServiceSpec, Tenant, Time, UpdateState};
 
 use crate::query::live::retention::applied;
 use crate::query::targets::pin;
@@ -241,7 +241,15 @@ fn of_tenants(view: &View, after: &View) -> Vec<String> {
         };
         Some(format!("tenant {} {what}", old.name))
     };
-    view.tenants().filter_map(describe).collect()
+    let expiry = |old: &Tenant| {
+        let new = after.tenant(&old.name).filter(|new| new.expires_at_ns != old.expires_at_ns)?;
+        let whole_seconds = new.expires_at_ns.map(|at| Time::from_secs(at / 1_000_000_000));
+        Some(match whole_seconds {
+            Some(at) => format!("tenant {} expires at {at}", old.name),
+            None => format!("tenant {} no longer expires", old.name),
+        })
+    };
+    view.tenants().flat_map(|old| [expiry(old), describe(old)]).flatten().collect()
 }
 
 fn stacks_with_history(view: &View) -> BTreeSet<&str> {
@@ -254,7 +262,10 @@ mod tests {
 
     use super::*;
     use crate::tests::{Cluster, cluster, set_all};
-    use crate::{ServiceWrite, admit_remove_service, admit_update_node, admit_update_service};
+    use crate::{
+        ServiceWrite, TenantRequest, admit_put_tenants, admit_remove_service, admit_update_node,
+        admit_update_service,
+    };
 
     fn described(swarm: &Cluster, changes: Vec<Change>) -> Vec<String> {
         Effects::of(&swarm.view(), &changes.into(), None).changes
@@ -311,6 +322,24 @@ mod tests {
                 "node n1: the tasks of web stop there, and no other node is available"
             ]
         );
+    }
+
+    #[test]
+    fn a_tenants_expiry_is_named_only_if_it_changes() {
+        let mut swarm = cluster("node n1");
+        let mut put = |expires: &str| {
+            let settings = [("expires".to_owned(), expires.to_owned())].into();
+            let tenant = TenantRequest { name: "ann".to_owned(), settings, ..Default::default() };
+            let admitted = admit_put_tenants(&swarm.view(), &[tenant], swarm.now, &mut swarm.ids);
+            let changes = admitted.unwrap().0;
+            let lines = described(&swarm, changes.clone());
+            swarm.apply(changes);
+            lines
+        };
+        put("never");
+        assert_eq!(put("2040-06-30T12:00:00.5Z"), ["tenant ann expires at 2040-06-30T12:00:00Z"]);
+        assert_eq!(put("2040-06-30T12:00:00.5Z"), [""; 0]);
+        assert_eq!(put("never"), ["tenant ann no longer expires"]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 // `#/class/INVITATION`: all visitors of an invitation on one screen. `#/class` lists the invitations.
 
-import { post, say } from "../ask.js";
+import { say } from "../ask.js";
 import { change } from "../confirm.js";
 import { download } from "../download.js";
 import { h } from "../dom.js";
@@ -148,15 +148,9 @@ function card(visitor, now, routes, tasks, lent, fault) {
 }
 
 /** Adds the chosen time. An expired visitor is resumed, but a suspended one is not. @param {Visitor[]} visitors @param {number} now */
-async function extend(visitors, now) {
-  const { text, minutes } = EXTENSIONS[extension];
-  const limited = visitors.filter((visitor) => visitor.expires);
-  const failures = [];
-  for (const { name, state, expires } of limited) {
-    const settings = { expires: new Date(Math.max(Number(expires), now) + minutes * 60_000).toISOString() };
-    failures.push(await post("/api/tenants", { name, settings, ...(state === "expired" && { suspended: false }) }).then(() => [], (error) => [error.message]));
-  }
-  const errors = failures.flat();
-  const who = visitors.length === 1 && errors.length === 0 ? visitors[0].name : plural(limited.length - errors.length, "visitor");
-  say([limited.length > errors.length ? `Gave ${who} ${text} more.` : "Nothing changed.", ...errors].join("\n"), errors.length > 0 ? "bad" : "good");
+function extend(visitors, now) {
+  const added = EXTENSIONS[extension].minutes * 60_000;
+  const tenants = visitors.filter((visitor) => visitor.expires).map(({ name, state, expires }) =>
+    ({ name, expires: new Date(Math.max(Number(expires), now) + added).toISOString(), resume: state === "expired" }));
+  return change("/api/act", { act: "expire", tenants });
 }

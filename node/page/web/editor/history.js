@@ -1,7 +1,7 @@
 // The versions of a service's code: the list, the files of one, and what differs from another.
 
-import { post, say } from "../ask.js";
-import { confirmed } from "../confirm.js";
+import { say } from "../ask.js";
+import { change, confirmed } from "../confirm.js";
 import { h } from "../dom.js";
 import { get, poll } from "../poll.js";
 import { ago, bytes } from "../words.js";
@@ -120,16 +120,23 @@ export class History {
    */
   async #restore({ image, failed }, files = new Map(), replaced = new Map()) {
     const { id, draft, sources } = this.project;
-    const action = failed ? "Edit it" : "Restore";
-    const effect = failed ? "Its files become your unsaved changes. Files that you added later stay." : "The app and its files return to this version. Its settings and data stay, and so do the later saves.";
-    const text = `${effect}${draft.changes().size > 0 ? " Changes that you have never saved are lost." : ""}`;
-    if (!(await confirmed({ title: failed ? "Edit this version?" : "Restore this version?", text, action }))) return;
-    try {
-      const { warnings = [] } = failed || image === sources?.image ? {} : await post("/api/sources/versions", { service: id, image });
-      if (warnings.length > 0) say(warnings.join("\n"));
-    } catch (/** @type {any} */ error) {
-      return say(`Not restored: ${error.message}`, "bad");
+    const notes = draft.changes().size > 0 ? ["Changes that you have never saved are lost."] : [];
+    const question = { title: "Restore this version?", action: "Restore", notes };
+    let isConfirmed = false;
+    if (failed) {
+      const text = "Its files become your unsaved changes. Files that you added later stay.";
+      isConfirmed = await confirmed({ title: "Edit this version?", text, items: notes, action: "Edit it" });
+    } else if (image === sources?.image) {
+      isConfirmed = await confirmed({ ...question, text: "The editor returns to this version's files.", items: notes });
+    } else {
+      /** A request that changes nothing has no dialog, so the draft stays. @param {import("../confirm.js").Outcome} outcome */
+      const done = ({ changes, warnings }) => {
+        isConfirmed = changes.length > 0;
+        if (isConfirmed && warnings.length > 0) say(["Done.", ...warnings].join("\n"));
+      };
+      await change("/api/sources/versions", { service: id, image }, { question, done });
     }
+    if (!isConfirmed) return;
     draft.clear();
     for (const [path, text] of failed ? textsOfSave(files, replaced) : []) draft.write(path, text);
     const lost = [...files.values()].filter(({ path, text, digest }) => failed && text === null && digest !== draft.deployed.get(path)?.digest);
@@ -144,10 +151,10 @@ function comparison(files, base) {
   const shown = paths.flatMap((path) => {
     const [now, old] = [files.get(path), base?.get(path)];
     if (old && now && old.text === now.text && old.digest === now.digest) return [];
-    const change = base && (!now ? "removed" : old ? "changed" : "added");
+    const verb = base && (!now ? "removed" : old ? "changed" : "added");
     const isText = now?.text !== null && old?.text !== null;
     return h("details", { key: path, open: Boolean(base) || paths.length === 1 },
-      h("summary", null, h("strong", null, path), change && h("span", { class: "soft" }, ` ${change}`)),
+      h("summary", null, h("strong", null, path), verb && h("span", { class: "soft" }, ` ${verb}`)),
       !isText ? h("p", { class: "soft" }, `Not text (${bytes((now ?? old)?.size ?? 0)}).`)
         : base ? lines(old?.text ?? "", now?.text ?? "") : h("pre", null, now?.text));
   });

@@ -2,10 +2,10 @@
 
 import { copyable } from "../account.js";
 import { post } from "../ask.js";
-import { changeButton } from "../confirm.js";
+import { change, changeButton } from "../confirm.js";
 import { h } from "../dom.js";
 import { poll } from "../poll.js";
-import { perform, removeButton } from "../removal.js";
+import { removeButton } from "../removal.js";
 import { may } from "../swarm.js";
 
 const TEXT = { autocomplete: "off", autocapitalize: "none", spellcheck: "false" };
@@ -29,7 +29,7 @@ export function newTenant(changed) {
     const value = (/** @type {string} */ key) => String(data.get(key) ?? "").trim();
     const settings = Object.fromEntries(["template", "expires", "delete-after"].filter(value).map((key) => [key, value(key)]));
     try {
-      Object.assign(form, await post("/api/tenants", { name: value("name"), create: true, settings }), { name: value("name"), error: "" });
+      Object.assign(form, await post("/api/tenants", { name: value("name"), settings }), { name: value("name"), error: "" });
       fields.reset();
     } catch (error) {
       form.error = /** @type {Error} */ (error).message;
@@ -69,8 +69,7 @@ export function tenantExpiry({ name, state, expires }) {
     const hours = Number(new FormData(event.target).get("hours"));
     // Neither form depends on this machine's clock.
     const next = hours === 0 ? "never" : expires && !isExpired ? new Date(expires + hours * 3600000).toISOString() : `${hours}h`;
-    const request = { name, settings: { expires: next }, ...(isExpired && { suspended: false }) };
-    return perform(`Changed the expiry of ${name}`, () => post("/api/tenants", request));
+    return change("/api/act", { act: "expire", tenants: [{ name, expires: next, resume: isExpired }] });
   };
   return may("admin") && h("form", { key: "extend", class: "inline", onsubmit },
     h("label", null, expires ? "Extend by" : "Expire in", h("select", { name: "hours" },

@@ -66,6 +66,7 @@ const REFUSED: &str = r#"
     GET /api/sources/written?service=@ | GET /api/exec/version?task=@
     GET /api/sources?service=@&image=a | POST /api/sources {"service":"@","files":{},"uploads":{"a":"eA=="}}
     GET /api/sources/versions?service=@ | POST /api/sources/versions {"service":"@","image":"a"}
+    POST /api/sources/versions?ask=always {"service":"@","image":"a"}
     GET /api/sources/share?service=@ | POST /api/sources/share {"service":"@","shared":true}
     GET /api/backups | GET /api/audit | GET /api/tokens | POST /api/tokens {"name":"new","role":"viewer"}
     POST /api/act {"act":"remove","kind":"token","name":"neighbour"}
@@ -75,7 +76,9 @@ const REFUSED: &str = r#"
     POST /api/act {"act":"remove","kind":"invitation","name":"any"}
     POST /api/invite/status {"token":"skep_unknown"} | POST /api/invite/download {"token":"unknown"}
     GET /api/settings?service=@ | POST /api/secrets?name=@ x | GET /api/tenants/templates
-    POST /api/tenants {"name":"neighbour","suspended":true} | POST /api/tenants {"name":"new","create":true}
+    POST /api/tenants {"name":"neighbour"} | POST /api/tenants {"name":"new"}
+    POST /api/act {"act":"expire","tenants":[{"name":"neighbour","expires":"1h"}]}
+    POST /api/act {"act":"expire","tenants":[{"name":"ann","expires":"never"}]}
     GET /api/password?service=@ | POST /api/password {"act":"remove","service":"@"}
     POST /api/password {"act":"set","service":"@","user":"a","password":"b"}
     POST /api/act {"act":"restart","service":"@"} | POST /api/act {"act":"rollback-stack","stack":"@","revision":"1"}
