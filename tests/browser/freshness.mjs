@@ -42,6 +42,14 @@ await page.getByText("Last known: 3 nodes").waitFor();
 assert.equal(await page.locator(".service .state").evaluate((state) => getComputedStyle(state, "::before").content), '"was "');
 await inspect(page, "stale");
 
+console.log("the editor and the class view say since when");
+for (const [address, view] of [["code/unknown", ".door"], ["class/unknown", ".class"]]) {
+  await page.evaluate(`location.hash = '#/${address}'`);
+  await page.locator(`${view} .trouble`, { hasText: /not current.*Last confirmed at/ }).waitFor();
+  assert.doesNotMatch(await page.getByRole("main").innerText(), /no longer exists|has no visitors/);
+}
+await page.evaluate("location.hash = '#/'");
+
 console.log("after a reload, nothing is empty or absent");
 await page.reload();
 await page.locator(".trouble", { hasText: "The swarm's state is unknown" }).waitFor();

@@ -8,7 +8,7 @@ import { h, render } from "./dom.js";
 import { home } from "./home.js";
 import { invitation, isInvitation } from "./invite.js";
 import { menuButton, navigation } from "./navigation.js";
-import { notFound } from "./parts.js";
+import { notFound, staleNotice } from "./parts.js";
 import { problems } from "./problems.js";
 import { postponeRemix, remix, resumeRemix } from "./remix.js";
 import { closing, hasSession, restart } from "./session.js";
@@ -91,15 +91,6 @@ function show() {
       h("main", { key: `${kind}/${id}`, id: "main", class: isHome ? "home" : "page", tabindex: -1 },
         staleNotice(),
         isHome ? home(soon) : page(found || ["Loading …"]))));
-}
-
-/** Why the page may be outdated, and since when. */
-function staleNotice() {
-  const { message, hint } = link.state === "lost" ? { message: "this manager is not responding", hint: "" } : (link.trouble ?? {});
-  return message && h("p", { key: "trouble", class: "trouble", role: "alert" },
-    h("strong", null, link.knownAt > 0 ? "This page is not current: " : "The swarm's state is unknown: "),
-    [message, hint].filter(Boolean).join(" – "),
-    link.knownAt > 0 && h("small", null, `Last confirmed at ${new Date(link.knownAt).toLocaleTimeString()}.`));
 }
 
 function bar(isOpen) {

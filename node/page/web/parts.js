@@ -1,7 +1,7 @@
 // The pieces that pages are built from.
 
 import { h } from "./dom.js";
-import { isFresh } from "./swarm.js";
+import { isFresh, link } from "./swarm.js";
 import { ago } from "./words.js";
 
 /** A cell or a fact names no more services than this. */
@@ -14,6 +14,15 @@ const DATE = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle
 export const notFound = (kind) => (isFresh() || kind === "page"
   ? ["Not found", h("p", { class: "links" }, `There is no such ${kind}. `, h("a", { href: "#/" }, "Go to the overview"))]
   : ["Unknown", h("p", { class: "soft" }, `Only a leader can tell whether this ${kind} exists.`)]);
+
+/** Why the page may be outdated, and since when. */
+export function staleNotice() {
+  const { message, hint } = link.state === "lost" ? { message: "this manager is not responding", hint: "" } : (link.trouble ?? {});
+  return message && h("p", { key: "trouble", class: "trouble", role: "alert" },
+    h("strong", null, link.knownAt > 0 ? "This page is not current: " : "The swarm's state is unknown: "),
+    [message, hint].filter(Boolean).join(" – "),
+    link.knownAt > 0 && h("small", null, `Last confirmed at ${new Date(link.knownAt).toLocaleTimeString()}.`));
+}
 
 /** An image's name, whose lines break between its parts. @param {string} name */
 export const imageName = (name) => h("span", { class: "image-name" }, name.split(/(?<=[/:@_.])/).map((part, at) => [at > 0 && h("wbr"), part]));

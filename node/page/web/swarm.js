@@ -10,7 +10,7 @@ export const swarm = { node: new Map(), service: new Map(), task: new Map(), net
  * How the stream is, "opening", "live", "lost" or "refused", and the role of who looks. `trouble` says why no leader
  * confirms the rows. `knownAt` is when they were last confirmed, or 0 if there have never been any.
  */
-export const link = { state: "opening", trouble: null, knownAt: 0, role: null, stack: /** @type {string | null} */ (null) };
+export const link = { state: "opening", trouble: /** @type {{message?: string, hint?: string} | null} */ (null), knownAt: 0, role: null, stack: /** @type {string | null} */ (null) };
 
 /** Whether the rows are the swarm's state now. Otherwise nothing may be shown as healthy, empty or absent. */
 export const isFresh = () => link.state === "live" && !link.trouble && link.knownAt > 0;

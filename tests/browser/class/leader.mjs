@@ -22,7 +22,7 @@ const before = tasks();
 console.log("the app keeps serving, and the editor keeps its draft and saves it without a new sign-in");
 process.kill(Number(LEADER), "SIGKILL");
 assert.equal(await read("ann", "/"), "Before");
-await state(ann, "reconnecting");
+await Promise.all([state(ann, "reconnecting"), alert(ann, "Last confirmed at").waitFor()]);
 await state(ann, "unsaved");
 assert.equal(await code(ann).inputValue(), "During");
 assert.equal(tasks(), before);

@@ -6,11 +6,11 @@ import { download } from "../download.js";
 import { h } from "../dom.js";
 import { KINDS } from "../editor/faults.js";
 import { nowOf, timeLeft } from "../expiry.js";
-import { forbidden } from "../parts.js";
+import { forbidden, staleNotice } from "../parts.js";
 import { poll } from "../poll.js";
 import { portUrls } from "../routes.js";
 import { signOutButton } from "../signout.js";
-import { byName, link, may, swarm, tasksBy } from "../swarm.js";
+import { byName, isFresh, may, swarm, tasksBy } from "../swarm.js";
 import { ago, cause, health, plural } from "../words.js";
 import { causeOf, faultOf, followLogs } from "./failures.js";
 import { invitations } from "./invitations.js";
@@ -43,9 +43,9 @@ export function view(name, changed) {
       h("a", { class: "brand", href: "#/class", "aria-label": "Back to the invitations" },
         "‹", h("img", { src: "/skep.svg", alt: "", width: 26, height: 26 })),
       h("h1", { id: "title", tabindex: -1 }, title),
-      (link.state === "lost" || link.trouble) && h("span", { class: "state", role: "status", "data-is": "bad" }, "reconnecting"),
       actions,
       signOutButton()),
+    staleNotice(),
     content);
 }
 
@@ -92,7 +92,7 @@ function classroom(name, changed) {
     (error) => say(`Not downloaded: ${error.message}`, "bad"));
   const actions = [
     value && visitors.length > 0 && [
-      h("p", { class: "soft", role: "status" }, plural(visitors.length, "visitor"), troubled > 0 && `, ${troubled} with an error`),
+      h("p", { class: "soft", role: "status" }, !isFresh() && "Last known: ", plural(visitors.length, "visitor"), troubled > 0 && `, ${troubled} with an error`),
       timeControls(name, value, changed),
       h("button", { type: "button", onclick: collect }, "Download all")],
     may("admin") && h("a", { key: "other", class: "button quiet", href: `#/class/${name}/settings` }, "Link and keys"),
@@ -102,7 +102,7 @@ function classroom(name, changed) {
   const cards = (some) => h("ul", { key: "seats", class: "seats", "aria-label": "Visitors" }, some.map((visitor) => card(visitor, now, routes, tasks, lent, recentFault(visitor))));
   return [`Visitors of ${name}`, actions, [
     error && h("p", { key: "error", class: "why", role: "alert" }, error),
-    value && !error && visitors.length === 0 && h("p", { key: "none", class: "soft" }, "This invitation has no visitors. They appear here when they join, and stay until they are deleted."),
+    value && !error && isFresh() && visitors.length === 0 && h("p", { key: "none", class: "soft" }, "This invitation has no visitors. They appear here when they join, and stay until they are deleted."),
     classUse(lent),
     cards(visitors.filter((it) => !it.isInvitationRemoved)),
     apart.length > 0 && h("section", { key: "apart", class: "apart", "aria-labelledby": "apart" },

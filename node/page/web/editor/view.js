@@ -8,9 +8,10 @@ import { h } from "../dom.js";
 import { ownVisitor, timeLeft, WARNING_MS } from "../expiry.js";
 import { lentTo, mainFile } from "../lent.js";
 import { logs } from "../logs.js";
+import { staleNotice } from "../parts.js";
 import { attempt } from "../session.js";
 import { signOutButton } from "../signout.js";
-import { link, swarm } from "../swarm.js";
+import { isFresh, link, swarm } from "../swarm.js";
 import { bytes, health } from "../words.js";
 import { Area } from "./area.js";
 import { framesIn, KINDS } from "./faults.js";
@@ -45,7 +46,7 @@ window.addEventListener("keydown", (event) => {
 
 /** @param {string} id @param {() => void} changed */
 export function view(id, changed) {
-  if (!swarm.service.has(id)) return placeholder("This service no longer exists.");
+  if (!swarm.service.has(id)) return placeholder(isFresh() ? "This service no longer exists." : "Only a leader can tell whether this service exists.");
   const found = editors.get(id) ?? new Editor(new Project(id, changed));
   editors.set(id, found);
   return found.view();
@@ -53,7 +54,7 @@ export function view(id, changed) {
 
 /** @param {string} text */
 const placeholder = (text) => h("main", { key: "placeholder", class: "door" },
-  h("h1", null, "Editor"), h("p", { role: "status" }, text), h("p", { class: "actions" }, h("a", { class: "button quiet", href: "#/" }, "Back"), signOutButton()));
+  h("h1", null, "Editor"), staleNotice(), h("p", { role: "status" }, text), h("p", { class: "actions" }, h("a", { class: "button quiet", href: "#/" }, "Back"), signOutButton()));
 
 /** @param {string} key @param {string} is @param {unknown[]} content */
 const notice = (key, is, ...content) => h("div", { key, class: "notice", "data-is": is, role: "alert" }, content);
@@ -127,7 +128,7 @@ class Editor {
     const canUndo = !sources.readOnly && draft.text(this.#path) !== null && this.#undos.get(this.#path)?.canUndo;
     return h("main", { key: project.id, class: "editor", "data-pane": this.#pane, "data-history": this.#history.isOpen, "data-shell": this.#showsShell },
       this.#header(sources, visitor),
-      h("div", { class: "notices" }, visitor && visitor.left < WARNING_MS && endNotice(visitor), this.#notices(sources)),
+      h("div", { class: "notices" }, staleNotice(), visitor && visitor.left < WARNING_MS && endNotice(visitor), this.#notices(sources)),
       this.#history.isOpen ? this.#history.view() : [
         fileList(files, (chosen) => project.upload(chosen)),
         h("section", { key: "source", class: "source", "aria-label": "Code" },
@@ -183,7 +184,7 @@ class Editor {
 
   #status() {
     const { service, tasks, draft, isSaving, isLive, sources } = this.project;
-    if (link.state === "lost" || link.trouble) return ["bad", "reconnecting"];
+    if (!isFresh()) return ["bad", "reconnecting"];
     if (isSaving) return ["busy", "saving"];
     const [fault] = this.#faults;
     if (fault && (fault.kind === "start" ? !this.#hasTyped : draft.changes().size === 0)) return ["bad", KINDS[fault.kind][0]];
@@ -277,7 +278,7 @@ class Editor {
 
   #faultNotices() {
     const { service } = this.project;
-    const isServing = service.done > 0 || service.asleep;
+    const isServing = isFresh() && (service.done > 0 || service.asleep);
     return this.#faults.map(({ kind, message, request, places }, index) => notice(`fault ${index}`, "bad",
       h("p", null, h("strong", null, KINDS[kind][1]), request && ` ${request}`,
         kind === "start" && isServing && " The last good one is still serving.", h("code", null, message)),
