@@ -70,5 +70,14 @@ await command.filter({ hasText: first }).waitFor();
 shell(await command.textContent());
 assert.equal(shell("skep volume export data | tar xO"), "first");
 assert.match(skep("events --audit"), /remove volume "data"[^]*remove store shop\/old[^]*replace the data of store shop\/default[^]*restore volume "data"/);
+
+console.log("a target that cannot be read is not called empty");
+const status = await page.evaluate(async () => (await import("/poll.js")).get("/api/backups"));
+const items = status.items.filter(({ removed }) => !removed).map((item) => ({ ...item, restorable: null, restore: null, faulty: false }));
+await page.route("**/api/backups", (route) => route.fulfill({ json: { ...status, error: "the target is not responding", items } }));
+await page.reload();
+await toggle("shop/default");
+await page.getByText("The manager cannot list its backups now.").waitFor();
+assert.doesNotMatch(await page.locator("tbody").innerText(), /no backup\b/);
 await browser.close();
 await bucket.terminate();

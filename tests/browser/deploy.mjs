@@ -94,4 +94,8 @@ const data = { items: [], files: [resolve("shop")], dragOperationsMask: 1 };
 for (const type of ["dragEnter", "dragOver", "drop"]) await devTools.send("Input.dispatchDragEvent", { type, x: 700, y: 500, data });
 await preview();
 assert.deepEqual((await sent.allTextContents()).sort(), referenced);
+
+console.log("the command has each name as one word");
+await page.getByRole("textbox", { name: "Name", exact: true }).fill("ann's shop");
+await page.locator("form .command", { hasText: "-c compose.override.yaml 'ann'\\''s shop'" }).waitFor();
 await browser.close();

@@ -127,3 +127,24 @@ fn a_dry_run_writes_nothing_and_a_confirmation_writes_what_it_showed() -> Result
     }
     Ok(())
 }
+
+#[test]
+fn a_removals_confirmation_covers_its_dependents() -> Result<()> {
+    let daemon = shop()?;
+    daemon.skep_input(&["config", "create", "spare", "-"], b"one")?.ok()?;
+    let admin = Visitor::enter(&skep(&daemon, "ui")?)?;
+    let remove = |query: &str| -> Result<Value> {
+        let act = r#"{"act":"remove","kind":"config","name":"spare"}"#;
+        admin.ask("POST", &format!("/api/act?{query}"), act)?.json()
+    };
+    let shown = remove("ask=always")?;
+    assert!(shown["digest"].is_string(), "{shown}");
+    // A previous version is a dependent that does not refuse the removal.
+    skep(&daemon, "service create -d --name idle --replicas 0 --config spare files:1")?;
+    skep(&daemon, "service update -d --config-rm spare idle")?;
+    wait_for("the update's end", || remove("ask=always"), |it| it["digest"].is_string())?;
+    let withheld = remove(&format!("confirmed={}", shown["digest"].as_str().unwrap_or_default()))?;
+    assert!(withheld["digest"].is_string(), "{withheld}");
+    assert!(withheld["losses"].to_string().contains("Needed by service idle"), "{withheld}");
+    skep(&daemon, "config inspect spare").map(drop)
+}

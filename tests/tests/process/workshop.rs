@@ -195,6 +195,23 @@ fn saves_stay_within_their_share_and_outlast_pruning_and_expiry() -> Result<()> 
 }
 
 #[test]
+fn a_resets_confirmation_covers_its_losses() -> Result<()> {
+    let (daemon, at) = start_apart()?;
+    Guest::join(at, &invite(&daemon, "demo", "")?, "ann")?;
+    let host = Visitor::enter(&shell(&daemon, "skep ui")?)?;
+    let reset = |query: &str| -> Result<Value> {
+        host.ask("POST", &format!("/api/visitors/reset?{query}"), r#"{"name":"ann"}"#)?.json()
+    };
+    let shown = reset("ask=always")?;
+    let digest = shown["digest"].as_str().with_context(|| shown.to_string())?;
+    shell(&daemon, "skep service update -d --env-add API_TOKEN=1 ann_web")?;
+    let withheld = reset(&format!("confirmed={digest}"))?;
+    assert!(withheld["digest"].is_string(), "{withheld}");
+    assert!(withheld["losses"].to_string().contains("variable API_TOKEN"), "{withheld}");
+    Ok(())
+}
+
+#[test]
 fn earlier_saves_give_way_to_a_larger_project_within_the_quota() -> Result<()> {
     let (daemon, at) = start_apart()?;
     let ann = Guest::join(at, &invite(&daemon, "demo", "--set disk=8m")?, "ann")?;

@@ -106,6 +106,7 @@ export function backups(changed) {
       copyable("skep backup keygen -o backup.key > backup.pub\nskep backup enable /mnt/backups --recipient backup.pub", "commands"),
     ]];
   }
+  const hasError = Boolean(error || value?.error);
   /** @param {Backup} row */
   const what = ({ kind, node }) => (kind === "state" ? "services and settings" : node ? `${kind} on ${node}` : kind);
   /** @type {import("../table.js").Table<Backup>["columns"]} */
@@ -118,7 +119,7 @@ export function backups(changed) {
       title: "Restorable to", kind: "time", value: (row) => row.restorable,
       cell: ({ restorable, restore, faulty }) => (restorable
         ? [dated(restorable), restore && h("small", null, `back to ${zoned(restore.snapshots[0].at)}`)]
-        : faulty ? "see the warnings" : "no backup"),
+        : faulty ? "see the warnings" : hasError ? "unknown" : "no backup"),
     },
     { title: "Last proven", kind: "time", wide: true, value: (row) => row.proven, cell: ({ proven }) => (proven ? ago(proven) : "never") },
     {
@@ -132,7 +133,7 @@ export function backups(changed) {
     value && summary({ Target: value.target, Interval: period(value.interval), Retention: period(value.retention) }),
     h("p", { key: "lead", class: "soft" }, "Select a name for the command that restores it to a time. Every named volume is backed up, unless it or its node has the label ", h("code", null, "skep.backup=false"), "."),
     (value || !error) && table({
-      id: "backups", label: "Backups", rows: value?.items, key, columns, below: (row) => isOpen(key(row)) && restoring(row, Boolean(error || value?.error), changed), empty: "Nothing is backed up yet.",
+      id: "backups", label: "Backups", rows: value?.items, key, columns, below: (row) => isOpen(key(row)) && restoring(row, hasError, changed), empty: hasError ? "No backups are listed." : "Nothing is backed up yet.",
     }, changed),
     h("p", { key: "stacks", class: "soft" }, "Only the key shows removed stacks and the backups from before a rebuild: ", h("code", null, "skep backup ls --key-file backup.key"), "."),
     command("skep backup status"),
