@@ -70,7 +70,7 @@ impl Inner {
         }
         Ok(pb::DeployStackResponse {
             actions: plan.actions.iter().map(action).collect(),
-            warnings: [plan.losses, found.warnings].concat(),
+            warnings: [plan.losses, plan.warnings, found.warnings].concat(),
             ..Default::default()
         })
     }

@@ -199,7 +199,8 @@ impl Inner {
             id = created.get();
             Ok(changes.into())
         };
-        self.submit(&mut found, WriteKind::Services, Commit::Always, &mut draft).await?;
+        let plan = self.submit(&mut found, WriteKind::Services, Commit::Always, &mut draft).await?;
+        found.warnings.extend(plan.warnings);
         found.warnings.extend(self.written_warnings(id));
         Ok(pb::CreateServiceResponse { id: id.to_string(), warnings: found.warnings })
     }
@@ -254,7 +255,8 @@ impl Inner {
         if commit.defers(&plan) {
             return Ok(pb::UpdateServiceResponse { losses: plan.losses, ..Default::default() });
         }
-        let warnings = [found.warnings, plan.losses, self.written_warnings(id)].concat();
+        let warnings =
+            [found.warnings, plan.warnings, plan.losses, self.written_warnings(id)].concat();
         Ok(pb::UpdateServiceResponse { warnings, ..Default::default() })
     }
 

@@ -10,12 +10,18 @@ use crate::state::{ServiceSettings, View};
 /// Marks an owner that is a service outside any stack.
 pub(crate) const LONE: &str = "service:";
 
-/// The names of the interfaces that use stores contain one of these.
-const STORE_INTERFACES: [&str; 3] = ["wasi:keyvalue/", "/key-value", "/sqlite"];
-
 pub(crate) fn uses_stores(service: &Service) -> bool {
+    uses_key_values(service) || imports(service, &["/sqlite"])
+}
+
+pub(crate) fn uses_key_values(service: &Service) -> bool {
+    imports(service, &["wasi:keyvalue/", "/key-value"])
+}
+
+/// Whether the name of one of its interfaces contains one of `parts`.
+fn imports(service: &Service, parts: &[&str]) -> bool {
     let mut needs = service.workload.iter().flat_map(|workload| workload.requirements());
-    needs.any(|need| STORE_INTERFACES.iter().any(|part| need.contains(part)))
+    needs.any(|need| parts.iter().any(|part| need.contains(part)))
 }
 
 pub(crate) fn stack<'a>(service: &'a Service, settings: &'a ServiceSettings) -> Option<&'a str> {

@@ -28,6 +28,7 @@ impl StoreName {
             return Ok(());
         }
         self.check_shared_use(view)?;
+        self.check_room_for_named(view)?;
         #[cfg(feature = "planted-bugs")]
         if skep_data_core::planted::DataBug::SkipsSurvey.is_planted() {
             return Ok(());

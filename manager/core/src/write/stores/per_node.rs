@@ -90,8 +90,8 @@ impl StoreName {
     }
 }
 
-/// Checks the scopes of the stores that the services in `changes` declare.
-pub(crate) fn admit_store_scopes(view: &View, changes: &[Change]) -> Result<()> {
+/// The services in `changes`, with `None` for a removed one.
+pub(super) fn written_services(changes: &[Change]) -> BTreeMap<Id<Service>, Option<&Service>> {
     let mut written = BTreeMap::new();
     for change in changes {
         match change {
@@ -102,6 +102,12 @@ pub(crate) fn admit_store_scopes(view: &View, changes: &[Change]) -> Result<()> 
             _ => {}
         }
     }
+    written
+}
+
+/// Checks the scopes of the stores that the services in `changes` declare.
+pub(crate) fn admit_store_scopes(view: &View, changes: &[Change]) -> Result<()> {
+    let written = written_services(changes);
     let unchanged = || view.services().filter(|service| !written.contains_key(&service.id));
     let after = || unchanged().chain(written.values().flatten().copied());
     for service in written.values().flatten() {
@@ -238,7 +244,7 @@ pub(super) fn is_per_node(settings: &ServiceSettings, label: &str) -> bool {
     settings.options.stores.get(label).is_some_and(|spec| spec.scope == Some(StoreScope::Node))
 }
 
-fn name_of(service: &Service, settings: &ServiceSettings, label: &str) -> StoreName {
+pub(super) fn name_of(service: &Service, settings: &ServiceSettings, label: &str) -> StoreName {
     let owner = owner(stack(service, settings), &service.spec);
     StoreName { owner, label: label.to_owned(), node: None }
 }
