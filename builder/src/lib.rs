@@ -24,7 +24,7 @@ pub use formats::digest_of;
 pub use perform::{
     Artifact, BuildFiles, Docker, INSTALL_RUST_TARGET, InterpretedImage, Job, KnownInterpreter,
     SpinImage, Transcript, Unchanged, ask, compose, compose_file, context_metadata,
-    export_interpreters, inherited_variables, project_marker, shell,
+    export_interpreters, inherited_variables, project_marker, projects_below, shell,
 };
 pub use plan::dockerfile::start::{Invocation, Launch};
 pub use plan::{Service, stack};

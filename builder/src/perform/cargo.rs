@@ -369,8 +369,7 @@ async fn choose(job: &Job<'_>, facts: &Facts, mut all: Vec<Built>) -> Result<Bui
         None if target.is_empty() => component::choose(job, "Cargo targets", &names).await?,
         None => {
             let text = format!("cannot build {service}: no Cargo target is named `{target}`");
-            let hint = format!("select one with `build.target` or --target: {}", names.join(", "));
-            return Err(Error::new(text).hint(hint));
+            return Err(Error::new(text).hint(component::target_hint(&names)));
         }
     };
     if target.is_empty() && names.len() > 1 && names[at] != service {

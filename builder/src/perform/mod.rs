@@ -17,7 +17,7 @@ mod tools;
 mod transcript;
 mod variables;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -36,7 +36,7 @@ use self::tools::read;
 pub use self::transcript::Transcript;
 pub use self::variables::inherited_variables;
 use crate::diagnostics::{ACCEPT_ARGUMENT, Error, Origin, Report, Result, Unknowns};
-use crate::facts::{Facts, Purpose};
+use crate::facts::{Facts, Purpose, is_generated};
 use crate::plan::dockerfile::choice::DOCKERFILE_ARGUMENT;
 use crate::plan::hosts::PathRules;
 use crate::plan::stack::exports::Role;
@@ -126,6 +126,38 @@ pub fn context_metadata(name: &str, context: &Path) -> Result<std::fs::Metadata>
 pub fn project_marker(directory: &Path) -> Option<String> {
     // An empty path cannot be opened.
     marker::find(&Facts::read(&directory.join("."), Purpose::Survey, &marker::wants).ok()?)
+}
+
+/// The build contexts of the projects below `directory`, relative to it and sorted. The search follows
+/// no link, and enters no project and no hidden or generated directory.
+pub fn projects_below(directory: &Path) -> Vec<String> {
+    /// As in `examples/rust/api`.
+    const LEVELS_MAX: usize = 3;
+    /// It keeps the error quick in a home directory.
+    const DIRECTORIES_MAX: usize = 200;
+    let (mut found, mut pending) = (Vec::new(), VecDeque::from([(".".to_owned(), 0)]));
+    for _ in 0..DIRECTORIES_MAX {
+        let Some((relative, level)) = pending.pop_front() else { break };
+        let path = directory.join(&relative);
+        if level > 0
+            && let Some(marker) = project_marker(&path)
+        {
+            let is_component = marker.ends_with(".wasm");
+            found.push(if is_component { format!("{relative}/{marker}") } else { relative });
+        } else if level < LEVELS_MAX {
+            let entries = path.read_dir().into_iter().flatten().flatten();
+            let entries = entries.filter(|it| it.file_type().is_ok_and(|kind| kind.is_dir()));
+            let mut names =
+                Vec::from_iter(entries.filter_map(|it| it.file_name().into_string().ok()));
+            names.retain(|it| {
+                !it.starts_with('.') && it != "target" && !is_generated(&path.join(it))
+            });
+            names.sort();
+            pending.extend(names.iter().map(|name| (format!("{relative}/{name}"), level + 1)));
+        }
+    }
+    found.sort();
+    found
 }
 
 /// The compose file that runs a `.wasm` file, or the project that has this `marker`.

@@ -204,7 +204,7 @@ fn python_app(
     let must_serve = request.start.is_some_and(|it| it.must_serve);
     if must_serve && entry.app.is_none() && entry.launcher.is_empty() {
         return Err(Error::new(format!("cannot build {}: {entry}", request.name)).hint(
-            "name the app with `--target MODULE:NAME`, or write a Procfile with \
+            "set `build.target` or --target to `MODULE:NAME`, or write a Procfile with \
              `web: COMMAND` for a server or `worker: python FILE` for any other program",
         ));
     }

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 use skep_api::{SecretBytes, Tenant};
 use skep_build::stack::containers::FailedPlan;
-use skep_build::stack::{Stack, context};
+use skep_build::stack::{Stack, context, projects};
 use skep_build::{BuildFiles, Guesses, Invocation, LocalDisk, Unknowns, project_marker};
 use skep_compose::{
     Compat, ComposeError, Conversion, Interpolation, Loaded, Options, Project, ReadFile,
@@ -331,7 +331,9 @@ pub(super) fn paths(args: &ComposeFiles) -> CliResult<Vec<String>> {
     let found = paths_if_any(args)?;
     match found.is_empty() {
         false => Ok(found),
-        true => Err(CliError::new("Specify a Compose file (with --compose-file)").hint(advice())),
+        true => {
+            Err(CliError::new("Specify a Compose file (with --compose-file)").hint(advice(args)))
+        }
     }
 }
 
@@ -366,12 +368,25 @@ pub(super) fn components() -> Vec<String> {
 }
 
 /// What to do in a directory that is not a project.
-fn advice() -> String {
+fn advice(args: &ComposeFiles) -> String {
     let components = components();
     if components.len() > 1 {
         return format!("select a component with `-c FILE`: {}", components.join(", "));
     }
-    if Path::new("wadm.yaml").exists() {
+    let has_wadm = Path::new("wadm.yaml").exists();
+    // With Swarm's dialect, this directory may well have a compose file or be a project.
+    let is_searched = args.compat != Some(Dialect::Swarm);
+    let found = if is_searched { skep_build::projects_below(Path::new(".")) } else { Vec::new() };
+    if !found.is_empty() {
+        return format!(
+            "{}there are projects in {}. To run them, save this as compose.yaml, and add `ports:` \
+             to those that serve HTTP:\n\n{}",
+            if has_wadm { "Skep does not read wadm.yaml, but " } else { "" },
+            found.join(", "),
+            projects::compose_file(&found)
+        );
+    }
+    if has_wadm {
         return "Skep does not read wadm.yaml; list its components in a compose.yaml".to_owned();
     }
     "run this in the directory that has compose.yaml, or name a file with `-c FILE`".to_owned()

@@ -158,7 +158,7 @@ fn a_projects_own_tools_write_its_component() -> Result<()> {
         skep stack deploy --build --detach once; skep service ls"#;
     let printed = shell(&daemon, script)?;
     for expected in [
-        "--target: one.wasm, two.wasm",
+        "`build.target` to one of one.wasm, two.wasm",
         "Using two.wasm",
         "js is up to date",
         "Loaded image: rust",

@@ -7,7 +7,7 @@ mod written;
 use std::path::PathBuf;
 
 pub use self::question::ask;
-pub(super) use self::question::choose;
+pub(super) use self::question::{choose, target_hint};
 pub(super) use self::written::build_and_find;
 use super::tools::{execute, read};
 use super::{Job, cargo, npm};

@@ -20,15 +20,27 @@ pub(in crate::perform) async fn choose(job: &Job<'_>, what: &str, all: &[String]
         return Ok(index);
     }
     let open = Error::new(format!("cannot build {name}: the project has several {what}"))
-        .hint(format!("select one with `build.target` or --target: {}", key.1));
+        .hint(target_hint(all));
     if !job.may_ask {
         return Err(open);
     }
     transcript::turn().await?;
     let index = ask(job.note, name, what, all).await.ok_or(open)?;
-    (job.note)(&format!("`--target {}` skips this question", all[index]));
+    (job.note)(&format!(
+        "`build.target: {}` in a compose file skips this question, as does --target",
+        all[index]
+    ));
     ANSWERS.with_borrow_mut(|answers| answers.insert(key, index));
     Ok(index)
+}
+
+/// How to select one of `all` with any command. `skep stack deploy` has no `--target`.
+pub(in crate::perform) fn target_hint(all: &[String]) -> String {
+    format!(
+        "set `build.target` to one of {} in the compose file, which `skep stack config` prints; \
+         for a single service, `skep up` and `skep build` also take --target",
+        all.join(", ")
+    )
 }
 
 /// Asks at the terminal which of `all` is the service `name`. `None` after any other input.
@@ -42,4 +54,19 @@ pub async fn ask(note: fn(&str), name: &str, what: &str, all: &[String]) -> Opti
     let answer = receiver.await.ok()??.ok()?;
     let is_meant = |at: &usize| all[*at] == answer.trim() || answer.trim().parse() == Ok(at + 1);
     (0..all.len()).find(is_meant)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hint_for_several_targets_says_which_commands_have_the_flag() {
+        let hint = target_hint(&["a".to_owned(), "b".to_owned()]);
+        assert!(
+            hint.starts_with("set `build.target` to one of a, b in the compose file"),
+            "{hint}"
+        );
+        assert!(hint.ends_with("`skep up` and `skep build` also take --target"), "{hint}");
+    }
 }

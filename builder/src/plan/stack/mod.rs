@@ -12,6 +12,7 @@ pub mod obstacles;
 pub mod override_file;
 #[cfg(test)]
 mod override_tests;
+pub mod projects;
 mod proxies;
 mod settings;
 pub mod single_node;

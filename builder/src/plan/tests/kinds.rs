@@ -187,3 +187,26 @@ fn an_app_that_uses_its_instance_directory_gets_a_volume_and_keeps_its_settings(
         assert_eq!(services[name]["secrets"][0]["target"], "/app/instance/config.py");
     }
 }
+
+#[test]
+fn the_projects_below_a_directory_get_a_compose_file() {
+    let root = project(
+        "wadm.yaml>|a/Api/Cargo.toml>|a/Api/inner/go.mod>|b/c/api/go.mod>|b/c/d/deep/go.mod>|\
+         b/2 $x/spin.toml>|b/built/math.wasm>|b/target/Cargo.toml>|.hidden/go.mod>|\
+         node_modules/e/go.mod>|notes/README.md>",
+    );
+    let found = crate::projects_below(root.path());
+    assert_eq!(found, ["./a/Api", "./b/2 $x", "./b/built/math.wasm", "./b/c/api"]);
+    let text = crate::stack::projects::compose_file(&found);
+    assert!(text.starts_with("services:\n  api:\n    build: \"./a/Api\"\n"), "{text}");
+    let sources = vec![skep_compose::SourceFile { name: "suggested", text: &text }];
+    let options =
+        skep_compose::Options { compat: skep_compose::Compat::Spec, ..Default::default() };
+    let services = skep_compose::load(&sources, &options, &NoFiles).unwrap().project.services;
+    assert_eq!(services.len(), 4);
+    for (name, end) in
+        [("api", "Api"), ("app2--x", "2 $x"), ("math", "math.wasm"), ("api-2", "c/api")]
+    {
+        assert!(services[name].build.context.ends_with(end), "{text}");
+    }
+}
