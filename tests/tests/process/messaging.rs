@@ -265,6 +265,13 @@ fn messages_go_through_a_nats_server_within_the_egress_rules() -> Result<()> {
     }
     stack.check()?;
     expect_spans(&collector, "nats")?;
+    let sent = format!(
+        "ann_api: GET > request relay.jobs.b (4) messaging.system.name=nats \
+         messaging.operation.name=request messaging.operation.type=send \
+         messaging.destination.name=relay.jobs.b server.address={HOST} server.port={}",
+        server.port()
+    );
+    collector.expect(&[sent.as_str()], &[PASSWORD])?;
     let refused = stack.get("/publish/forbidden/x")?;
     ensure!(refused.contains("Permissions Violation"), "{refused}");
 

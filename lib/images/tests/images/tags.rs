@@ -159,3 +159,13 @@ async fn the_last_pulled_image_comes_with_the_registrys_error() {
         assert!(found.stale.is_some_and(|error| error.to_string().contains("429")));
     }
 }
+
+/// The leader backs off only after an error, and would take `None` as a reason to pull.
+#[tokio::test]
+async fn a_rate_limited_poll_of_a_tag_fails() {
+    let registry = Registry::start().await;
+    registry.state.lock().refusals = &[("HEAD", "429 Later")];
+    let node = TestStore::new(plain());
+    let error = node.store.tag_digest(&registry.name("image"), ANONYMOUS).await.expect_err("429");
+    assert!(error.to_string().contains("429"), "{error}");
+}

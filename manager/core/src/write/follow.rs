@@ -257,4 +257,25 @@ mod tests {
         assert_eq!(delays(version(1)), [60, 120, 3600]);
         assert_eq!(delays(spec("localhost:5000/web:1")), [10, 20, 3600]);
     }
+
+    #[test]
+    fn a_rate_limit_doubles_the_delay_and_is_a_problem_until_a_poll_succeeds() {
+        let mut swarm = cluster("node n1");
+        let view = swarm.view();
+        let mut changes = admit_create_service(&view, version(1), &mut swarm.ids).unwrap().changes;
+        admit(&view, None, "", &mut changes).unwrap();
+        swarm.apply(changes);
+        let (service, refusal) = (web(&swarm), "429 Too Many Requests");
+        let tag = Tag::of(&service.spec).unwrap();
+        for (failures, seconds, error) in
+            [(1, 120, ""), (2, 240, ""), (3, 480, refusal), (6, 3600, refusal), (0, 60, "")]
+        {
+            let outcome = if failures > 0 { Err((refusal, failures)) } else { Ok(None) };
+            if let Some(change) = note_outcome(&swarm.view(), &service, outcome) {
+                swarm.apply(vec![change]);
+            }
+            assert_eq!(tag.delay(failures).as_secs(), seconds);
+            assert_eq!(swarm.view().get_by_id::<FollowedTag>(service.id).unwrap().error, error);
+        }
+    }
 }
