@@ -82,7 +82,7 @@ impl Server {
         };
         format!(
             "listen: \"{}:{}\"\n{tls}authorization {{users: [{{user: app, password: {PASSWORD}, \
-             permissions: {{publish: {{deny: forbidden}}}}}}]}}\n",
+             permissions: {{publish: {{deny: forbidden}}, subscribe: {{deny: forbidden}}}}}}]}}\n",
             self.address(),
             self.port
         )

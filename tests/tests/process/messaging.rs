@@ -287,6 +287,18 @@ fn messages_go_through_a_nats_server_within_the_egress_rules() -> Result<()> {
 }
 
 #[test]
+fn a_subject_that_a_nats_server_denies_does_not_stop_the_others() -> Result<()> {
+    let server = Server::start(Kind::CoreNats)?;
+    let daemon = daemon_with(vec![allow(&server)])?;
+    let stack = Stack::new(&daemon)?;
+    let file = stack.file(json!({"worker": service("worker", 1, &["forbidden", "jobs.*"])}));
+    stack.deploy(&with_server(&daemon, file, &server, None)?)?.ok()?;
+    stack.wait_response("/request/jobs.b/hello", "hello")?;
+    stack.wait_response("/many/jobs.b/200", "200 0 0 ")?;
+    stack.wait_logged("worker", "Permissions Violation for Subscription", 1)
+}
+
+#[test]
 fn messages_to_a_nats_server_are_encrypted_if_it_requires_that() -> Result<()> {
     let certified = rcgen::generate_simple_self_signed([HOST.to_owned()])?;
     let certificate = certified.cert.pem();

@@ -43,7 +43,7 @@ pub enum Incoming {
     },
     Ping,
     Pong,
-    /// An error, such as a missing permission.
+    /// The login is refused, or lacks a permission. The server's other errors end the connection.
     Refusal(String),
     /// Something that needs no action.
     Other,
@@ -145,10 +145,7 @@ impl Connection {
             }
             "PING" => Incoming::Ping,
             "PONG" => Incoming::Pong,
-            "-ERR" => {
-                let (server, text) = (self.stream.endpoint(), rest.trim_matches('\''));
-                Incoming::Refusal(format!("{server} refused: {text:.300}"))
-            }
+            "-ERR" => refusal(self.stream.endpoint(), rest.trim_matches('\''))?,
             "INFO" | "+OK" => Incoming::Other,
             _ => return Err(self.stream.violation(excerpt(verb).escape_debug())),
         };
@@ -200,6 +197,16 @@ impl Head {
         message.set_trace(header("traceparent"), header("tracestate"));
         message.body = body.to_vec();
         Incoming::Message { id, message }
+    }
+}
+
+/// An error such as a full server is no refusal of the user, so a later attempt may succeed.
+fn refusal(server: impl std::fmt::Display, text: &str) -> Result<Incoming, Error> {
+    let (message, lower) = (format!("{server} refused: {text:.300}"), text.to_ascii_lowercase());
+    let words = ["permissions violation", "authorization", "authentication"];
+    match words.iter().any(|word| lower.contains(word)) && !lower.ends_with(" timeout") {
+        true => Ok(Incoming::Refusal(message)),
+        false => Err(Error::Connection(message)),
     }
 }
 
@@ -256,6 +263,20 @@ mod tests {
         assert_eq!(encoded(1), None);
         let received = Head::parse("a 7 b 28 30", true).unwrap().complete(payload.as_bytes());
         assert_eq!(received, Incoming::Message { id: 7, message });
+    }
+
+    #[test]
+    fn only_a_nats_error_about_the_user_is_a_refusal() {
+        for (text, is_refusal) in [
+            ("Permissions Violation for Publish to \"timeout\"", true),
+            ("Authorization Violation", true),
+            ("User Authentication Expired", true),
+            ("Authentication Timeout", false),
+            ("maximum connections exceeded", false),
+            ("Stale Connection", false),
+        ] {
+            assert_eq!(refusal("nats:4222", text).is_ok(), is_refusal, "{text}");
+        }
     }
 
     #[test]

@@ -15,6 +15,7 @@ use std::time::Duration;
 use skep_api::messaging::{Message, MessageError, MessageErrorKind as Kind, REPLY_PREFIX};
 use skep_api::{excerpt, format_duration};
 use skep_runtime_base::Charge;
+use tokio::time::timeout;
 use wasmtime::Result;
 use wasmtime::component::{ComponentType, Lift, Lower};
 
@@ -111,18 +112,21 @@ impl Outgoing {
         let Self { task, message, span } = self;
         let (limit, subject) =
             (Duration::from_millis(timeout_ms.into()), excerpt(&message.subject));
+        let timed_out = || {
+            let limit = format_duration(limit);
+            Kind::Timeout.with(format!("timed out: no reply on `{subject}` within {limit}"))
+        };
         let reply = async {
             let _charge = admit(&task, &message)?;
             #[cfg(feature = "nats")]
             if nats::is_used(&task) {
-                return Box::pin(nats::link(&task)).await?.request(message).await;
+                // Connecting has its own limit. A short timeout would cancel every attempt.
+                let link = Box::pin(nats::link(&task)).await?;
+                return timeout(limit, link.request(message)).await.map_err(|_| timed_out())?;
             }
-            backend(&task)?.request(message).await
+            timeout(limit, backend(&task)?.request(message)).await.map_err(|_| timed_out())?
         };
-        span.end(tokio::time::timeout(limit, reply).await.unwrap_or_else(|_| {
-            let limit = format_duration(limit);
-            Err(Kind::Timeout.with(format!("timed out: no reply on `{subject}` within {limit}")))
-        }))
+        span.end(reply.await)
     }
 }
 

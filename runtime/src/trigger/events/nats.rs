@@ -1,6 +1,7 @@
 //! Subscribes at a NATS server. The tasks of a service share its messages as a queue group.
 //!
 //! This connection is not read while the inbox is full, so the task's replies arrive on another.
+//! The server's pings then stay unread too. It gets regular pongs, or it would close the connection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use skep_api::messaging::{MessagingGrant, matches};
 use skep_nats::{Address, Connection, Incoming, SILENCE_MAX};
 use skep_outbound::Error;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, interval, sleep, sleep_until};
 
 use super::Source;
 use super::inbox::{Backoff, Inbox, Subscription};
@@ -59,7 +60,9 @@ impl Subscriber {
         }
         connection.ping().await?;
         let (mut pings, mut is_confirmed, mut is_leaving) = (1_usize, false, false);
-        let mut heard_at = Instant::now();
+        let (mut heard_at, mut pongs) = (Instant::now(), interval(PING_AFTER));
+        pongs.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut warnings = Vec::new();
         while !is_leaving || pings > 0 {
             let has_room = inbox.has_room_for(WAITING_MAX);
             let patience = if pings == 0 { PING_AFTER } else { SILENCE_MAX };
@@ -72,6 +75,7 @@ impl Subscriber {
                     connection.ping().await?;
                     (pings, is_leaving) = (pings + 1, true);
                 }
+                _ = pongs.tick(), if !has_room => connection.pong().await?,
                 _ = inbox.next() => if !has_room { heard_at = Instant::now() },
                 incoming = connection.receive(), if has_room => {
                     heard_at = Instant::now();
@@ -92,6 +96,10 @@ impl Subscriber {
                             if !std::mem::replace(&mut is_confirmed, true) {
                                 invoker.connected(name);
                             }
+                        }
+                        // The server still delivers the subjects that it permits.
+                        Incoming::Refusal(text) if warnings.len() + 1 < subjects.len() => {
+                            warnings.push(invoker.warn(&text));
                         }
                         Incoming::Refusal(text) => return Err(Error::Server(text)),
                         Incoming::NoResponders { .. } | Incoming::Other => {}
