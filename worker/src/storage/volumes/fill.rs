@@ -181,11 +181,11 @@ pub(super) fn finish(volume: &Path) -> io::Result<()> {
 fn merge(from: &Dir, to: &Dir) -> io::Result<()> {
     let names = from.entries()?.map(|entry| entry.map(|it| it.file_name()));
     for name in names.collect::<io::Result<Vec<_>>>()? {
-        // A file that another service has just written wins.
-        if to.symlink_metadata(&name).is_err() {
-            from.rename(&name, to, &name)?;
-        } else if let Some((from, to)) = subdirectory(from, &name).zip(subdirectory(to, &name)) {
+        // A file that another service has just written wins. The empty directory of a subpath does not.
+        if let Some((from, to)) = subdirectory(from, &name).zip(subdirectory(to, &name)) {
             merge(&from, &to)?;
+        } else if to.symlink_metadata(&name).is_err() || to.remove_dir(&name).is_ok() {
+            from.rename(&name, to, &name)?;
         }
     }
     skep_durable::sync_file(&to.open(".")?.into_std())

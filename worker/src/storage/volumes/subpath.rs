@@ -126,7 +126,10 @@ mod tests {
         };
         let [public, other] =
             ["public", "a/b"].map(|path| volumes.open_subpath("v", path, None).unwrap().0);
+        source.write("settings", "image").unwrap();
+        volumes.open_subpath("v", "settings", None).unwrap();
         fill(None);
+        assert!(volumes.open_subpath("v", "settings", None).unwrap().1.is_file);
         assert_eq!(public.read_to_string("page").unwrap(), "image");
         fill(Some("a/b"));
         assert_eq!(other.read_to_string("public/page").unwrap(), "image");
