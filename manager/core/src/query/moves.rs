@@ -197,5 +197,10 @@ pub(crate) fn is_connected(view: &View, node: Id<Node>) -> bool {
 pub(crate) fn hostname(view: &View, node: Id<Node>) -> String {
     let name = view.node(node).map(|node| &node.description.hostname);
     let unique = name.filter(|name| view.find_node(name).is_ok_and(|found| found.id == node));
-    unique.map_or_else(|| node.to_string(), String::clone)
+    unique.filter(|name| is_plain_word(name)).map_or_else(|| node.to_string(), String::clone)
+}
+
+/// A node chooses its own name, which must not add arguments or commands to one that a user pastes.
+pub(crate) fn is_plain_word(name: &str) -> bool {
+    !name.starts_with('-') && name.chars().all(|it| it.is_alphanumeric() || "._-".contains(it))
 }

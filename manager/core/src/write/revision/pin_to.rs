@@ -11,6 +11,7 @@ use skep_api::{Error, IdGen, Mode, Node, Result, STACK_LABEL, Service, Slot, Spe
 use super::{History, members};
 use crate::query::live::retention::{self, applied};
 use crate::query::live::{connectivity, serving_versions};
+use crate::query::moves::hostname;
 use crate::query::nodes::has_target;
 use crate::query::owned_slot::last_established;
 use crate::query::targets::migration;
@@ -26,7 +27,7 @@ use crate::{Change, PinOutcome};
 pub fn stack_on<'a>(view: &'a View, node: &Node) -> Result<&'a str> {
     let here = view.global_services().filter(|it| has_target(view, it, node));
     let mut stacks = BTreeSet::from_iter(here.filter_map(|it| it.spec.labels.get(STACK_LABEL)));
-    let (host, count) = (&node.description.hostname, stacks.len());
+    let (host, count) = (hostname(view, node.id), stacks.len());
     stacks.pop_first().map(String::as_str).filter(|_| count == 1).ok_or_else(|| {
         Error::invalid(format!("node {host} has global services of {count} stacks"))
             .hint(format!("name the stack: `skep node pin {host} STACK --to REVISION`"))

@@ -15,7 +15,7 @@ use super::home::suspect;
 use super::inventory::Pages;
 use super::warning::waits_for_volume;
 use crate::query::mounts::Mounts;
-use crate::query::moves::hostname;
+use crate::query::moves::{hostname, is_plain_word};
 use crate::state::{Change, CopyCause, View, name_some, refused};
 
 /// A row of the module's table.
@@ -85,7 +85,7 @@ pub fn admit_abandon(view: &View, name: &str, node: Option<&str>) -> Result<(Vec
 pub(crate) fn holder_name(view: &View, name: &str, node: Id<Node>) -> String {
     let removed = view.volume(name, node).filter(|_| view.node(node).is_none());
     let former = removed.map(|it| it.hostname.clone()).filter(|it| view.find_node(it).is_err());
-    former.unwrap_or_else(|| hostname(view, node))
+    former.filter(|it| is_plain_word(it)).unwrap_or_else(|| hostname(view, node))
 }
 
 fn waits(view: &View, name: &str) -> BTreeMap<Id<Node>, Wait> {

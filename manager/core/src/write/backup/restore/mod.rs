@@ -23,6 +23,7 @@ use skep_api::{Error, ErrorKind, Node, NodeState, Result, STACK_LABEL, Task, Tas
 pub(crate) use self::finish::release;
 pub use self::finish::{admit_finish, draft_finish, plan_removals};
 pub use self::runs::{RestoredData, RestoredVolume, Runs, plan, saved_spec};
+use crate::query::moves::hostname;
 use crate::query::targets::pin;
 use crate::query::{orphans, stop};
 use crate::state::{Change, Object, View, refused};
@@ -69,7 +70,8 @@ impl StackRestore {
             (spec.labels.get(STACK_LABEL)? == stack).then_some((spec.name.as_str(), node))
         });
         listed.chain(orphans::of_stack(view, stack)).filter(|(_, node)| {
-            let is_abandoned = self.order.abandon.contains(&node.description.hostname);
+            let names = [&node.description.hostname, &node.id.to_string()];
+            let is_abandoned = self.order.abandon.iter().any(|it| names.contains(&it));
             node.status.state != NodeState::Down || (self.order.replaces_data && !is_abandoned)
         })
     }
@@ -79,7 +81,7 @@ impl StackRestore {
             .try_for_each(|(_, node)| crate::query::held::check(view, node.id))?;
         let offline = self.writers(view, stack).find(|it| it.1.status.state == NodeState::Down);
         let Some((name, node)) = offline else { return Ok(()) };
-        let host = &node.description.hostname;
+        let host = hostname(view, node.id);
         Err(refused(format!("service {name} may still run on the offline node {host}")).hint(
             format!("start or remove that node, or add `--abandon {host}` if it is switched off"),
         ))
@@ -195,7 +197,7 @@ fn check_pins(view: &View, stack: &str) -> Result<()> {
         pin::all(view).filter_map(|it| view.service(it.service).zip(view.node(it.node)));
     let own = pinned.find(|it| it.0.spec.labels.get(STACK_LABEL).is_some_and(|it| it == stack));
     let Some((service, node)) = own else { return Ok(()) };
-    let (name, host) = (&service.spec.name, &node.description.hostname);
+    let (name, host) = (&service.spec.name, hostname(view, node.id));
     Err(refused(format!("service {name} is pinned on node {host}")).hint(format!(
         "a restore changes the code on every node, so run `skep node unpin {host} {stack}` first"
     )))

@@ -5,6 +5,7 @@ use skep_api::{AssignmentItem, ReportedVolume, TaskState, VolumeReport};
 use super::moves::{play, problem_kinds, swarm};
 use super::volumes::{id, place};
 use crate::query::mounts::Mounts;
+use crate::state::{Change, Object};
 use crate::tests::Cluster;
 use crate::{Removal, Resource, admit_abandon, admit_volume_report};
 
@@ -49,6 +50,18 @@ fn a_task_waits_for_its_node_until_an_operator_abandons_the_volume() {
         assert_eq!(place(&swarm, "db.1"), "n1", "{script}");
         play(&mut swarm, "node n1 down");
         assert!(place(&swarm, "db.1").starts_with("waiting"), "{script}: it holds only once");
+    }
+}
+
+#[test]
+fn a_command_has_the_id_of_a_node_whose_name_a_shell_would_interpret() {
+    for name in ["lab 2", "a;b", "$(a)", "-a"] {
+        let mut swarm = after("node n3 down; wait 90000");
+        let mut node = swarm.view().node(id(&swarm, "n3")).unwrap().clone();
+        let command = format!("`skep volume abandon --node {} data`", node.id);
+        name.clone_into(&mut node.description.hostname);
+        swarm.apply(vec![Change::Update(Object::Node(node))]);
+        assert!(cause(&swarm).ends_with(&command), "{}", cause(&swarm));
     }
 }
 
