@@ -182,7 +182,10 @@ function timeChoice(row, snapshots, oninput) {
   const at = chosen.has(key(row)) ? new Date(value).getTime() : last;
   const field = h("label", null, `Restore to (UTC${offset(at || last)}) `,
     h("input", { type: "datetime-local", step: 1, min: local(first), max: local(last), defaultValue: value, oninput }));
-  if (at >= first && at <= last) return { field, to: `'${zoned(at)}'` };
+  // When daylight saving ends, the field's time means the first of two.
+  const second = [1800_000, 3600_000].map((shift) => at + shift).find((it) => it <= last && exact(it) === exact(at));
+  const repeated = second && h("p", { class: "soft" }, "This time occurs twice. For the second, use ", h("code", null, `--to '${zoned(second)}'`), ".");
+  if (at >= first && at <= last) return { field: [field, repeated], to: `'${zoned(at)}'` };
   return { field, to: "", fault: `Choose a time from ${zoned(first)} to ${zoned(last)}.` };
 }
 
