@@ -39,7 +39,7 @@ use crate::write::revision::{self, Pruned};
 use crate::write::rollback_workload::note_rollback_workloads;
 use crate::write::routes::admit_routes;
 use crate::write::scoped_images::note_scoped_images;
-use crate::write::stores::{admit_store_scopes, admit_store_servers};
+use crate::write::stores::{admit_store_scopes, store_server_warnings};
 use crate::write::tenancy::{admit_tenant_limits, conceal_names};
 use crate::write::triggers::note_triggers;
 use crate::write::volumes::admit_volumes;
@@ -199,8 +199,7 @@ impl Admission<'_> {
         }
         if !plan.changes.is_empty() {
             self.check(view, &mut plan.changes)?;
-            let is_deploy = matches!(kind, WriteKind::Deploy { .. });
-            plan.warnings.extend(admit_store_servers(view, &plan.changes, is_deploy)?);
+            plan.warnings.extend(store_server_warnings(view, &plan.changes));
         }
         Ok(plan)
     }

@@ -1,15 +1,12 @@
 //! Stores whose keys are in Redis. Each task follows its own service's `url`, so services that
 //! disagree about it have different data under one name.
 //!
-//! | another service of the owner | result |
-//! |---|---|
-//! | lists the store with another host, port or database, or without a `url` | a deploy is refused |
-//! | the same, after a write that can change only one service at a time | a warning |
-//! | imports a key-value interface, and may open the store without listing it | a warning, because it may never do so |
+//! That is a warning and no refusal: each service gets what its spec says, a backup with such specs
+//! must restore, and `service update` changes one service at a time.
 
 use std::collections::BTreeSet;
 
-use skep_api::{Error, Result, Service, StoreSpec};
+use skep_api::{Service, StoreSpec};
 
 use super::opens;
 use super::per_node::{name_of, written_services};
@@ -19,15 +16,11 @@ use crate::state::{Change, View};
 
 const FIX: &str = "list the store with the same `url` in both, or give one store another name";
 
-/// Applies the module's table to the services in `changes`, and returns the warnings.
-pub(crate) fn admit_store_servers(
-    view: &View,
-    changes: &[Change],
-    is_deploy: bool,
-) -> Result<Vec<String>> {
+/// Names each store about which a service in `changes` disagrees with another that may use it.
+pub(crate) fn store_server_warnings(view: &View, changes: &[Change]) -> Vec<String> {
     let written = written_services(changes);
     if written.is_empty() {
-        return Ok(Vec::new());
+        return Vec::new();
     }
     let is_written = |service: &Service| written.contains_key(&service.id);
     let unchanged = view.services().filter(|service| !is_written(service));
@@ -53,18 +46,14 @@ pub(crate) fn admit_store_servers(
                 if here == there {
                     continue;
                 }
-                let message = format!(
-                    "store {name} must have the same data in all services, but its keys are {here} \
-                     for {first} and {there} for {second}"
-                );
-                if is_deploy && listed.is_some() {
-                    return Err(Error::invalid(message).hint(FIX));
-                }
-                warnings.insert(format!("{message}; {FIX}"));
+                warnings.insert(format!(
+                    "store {name} is not shared: its keys are {here} for {first} and {there} for \
+                     {second}; {FIX}"
+                ));
             }
         }
     }
-    Ok(Vec::from_iter(warnings))
+    Vec::from_iter(warnings)
 }
 
 /// Where the keys are. The user, the password and TLS do not change that.
@@ -84,7 +73,7 @@ mod tests {
     use crate::{Object, admit_create_service};
 
     /// Adds a service that imports `import` beside `shop_a`, whose `default` is in Redis.
-    fn admit(stack: &str, stores: &str, import: &str, is_deploy: bool) -> Result<Vec<String>> {
+    fn admit(stack: &str, stores: &str, import: &str) -> Vec<String> {
         let mut swarm = cluster(
             r#"svc shop_a label=com.docker.stack.namespace:shop label=skep.stores:{"default":{"url":"redis://db"}}"#,
         );
@@ -104,24 +93,21 @@ mod tests {
                 });
             }
         }
-        admit_store_servers(&view, &changes, is_deploy)
+        store_server_warnings(&view, &changes)
     }
 
     #[test]
-    fn one_store_name_cannot_mean_different_data_in_a_stack() {
+    fn a_store_name_that_means_different_data_in_a_stack_is_reported() {
         let (keys, sql) = ("wasi:keyvalue/store@0.2.0-draft", "fermyon:spin/sqlite@2.0.0");
         for (stores, place) in [
             (r#"{"default":{}}"#, "in the built-in store"),
             (r#"{"default":{"url":"redis://db/1"}}"#, "in Redis at db:6379/1"),
             (r#"{"default":{"url":"redis://other"}}"#, "in Redis at other:6379/0"),
         ] {
-            let message = admit("shop", stores, keys, true).unwrap_err().message;
-            let end = format!("in Redis at db:6379/0 for shop_a and {place} for shop_b");
-            assert!(
-                message.starts_with("store shop/default") && message.ends_with(&end),
-                "{message}"
-            );
-            assert_eq!(admit("shop", stores, keys, false).unwrap(), [format!("{message}; {FIX}")]);
+            let places = format!("in Redis at db:6379/0 for shop_a and {place} for shop_b");
+            let expected =
+                format!("store shop/default is not shared: its keys are {places}; {FIX}");
+            assert_eq!(admit("shop", stores, keys), [expected]);
         }
         for (stack, stores, import, warnings) in [
             ("shop", r#"{"default":{"url":"rediss://ann@db:6379/0"}}"#, keys, 0),
@@ -129,7 +115,7 @@ mod tests {
             ("shop", r#"{"cache":{}}"#, sql, 0),
             ("shop", r#"{"cache":{}}"#, keys, 1),
         ] {
-            assert_eq!(admit(stack, stores, import, true).unwrap().len(), warnings, "{stores}");
+            assert_eq!(admit(stack, stores, import).len(), warnings, "{stores}");
         }
     }
 }
