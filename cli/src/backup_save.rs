@@ -59,11 +59,9 @@ pub(crate) async fn flush(
     Ok(gaps)
 }
 
-/// Precedes the removal, replacement or move of stores, which drops their waiting writes from the
-/// history.
-pub(crate) async fn last_writes(client: &Client, names: &[String]) {
-    let selects =
-        |store: &pb::StoreInfo| names.iter().any(|it| is_named(store, it) || store.id == *it);
+/// Precedes the replacement or move of a store, which drops its waiting writes from the history.
+pub(crate) async fn last_writes(client: &Client, name: &str) {
+    let selects = |store: &pb::StoreInfo| is_named(store, name) || store.id == name;
     // Without backups or the right to see them, there is nothing to do.
     let status = client.backups().get_backup_status(pb::GetBackupStatusRequest::default()).await;
     if status.is_ok_and(|status| status.get_ref().enabled)

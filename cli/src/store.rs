@@ -58,7 +58,7 @@ pub(crate) async fn run(
         }
         args::Store::Import { force, node, name, file } => {
             if force {
-                Box::pin(last_writes(client, std::slice::from_ref(&name))).await;
+                Box::pin(last_writes(client, &name)).await;
             }
             let node = node.unwrap_or_default();
             let header = pb::ImportStoreRequest { name, node, force, chunk: None };
@@ -75,7 +75,7 @@ pub(crate) async fn run(
             print_name(client.stores().create_empty_store(request).await)
         }
         args::Store::Move { name, node } => {
-            Box::pin(last_writes(client, std::slice::from_ref(&name))).await;
+            Box::pin(last_writes(client, &name)).await;
             print_name(client.stores().move_store(pb::PlaceStoreRequest { name, node }).await)
         }
         args::Store::Adopt { from, force, name } => {
@@ -84,7 +84,6 @@ pub(crate) async fn run(
         }
         args::Store::Recover { from, force } => replication::recover(client, from, force).await,
         args::Store::Rm { force, names } => {
-            Box::pin(last_writes(client, &names)).await;
             let mut errors = Errors::default();
             for name in names {
                 crate::losses::warn_of_dependents(client, pb::ResourceKind::Store, &name).await;

@@ -11,7 +11,7 @@ use crate::response::{RpcResult, answer};
 
 impl BackupService {
     /// The first call flushes the stores, unless there is nothing to save.
-    async fn save(&self, request: pb::SaveDataRequest) -> Result<pb::SaveProgress> {
+    pub(super) async fn save(&self, request: pb::SaveDataRequest) -> Result<pb::SaveProgress> {
         let view = self.control.view();
         BackupSettings::active(&view).ok_or_else(disabled)?;
         let mut progress = self.backups.unsaved(&request).await?;

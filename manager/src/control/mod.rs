@@ -41,6 +41,7 @@ mod schedule;
 mod shell;
 mod sources;
 mod stacks;
+mod store_removal;
 mod stores;
 mod targets;
 mod task_streams;

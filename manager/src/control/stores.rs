@@ -103,7 +103,7 @@ impl StoreService {
         self.create_for_first_use(&name, home).await
     }
 
-    async fn remove(&self, request: pb::RemoveStoreRequest) -> Result<pb::StoreInfo> {
+    pub(super) async fn remove(&self, request: pb::RemoveStoreRequest) -> Result<pb::StoreInfo> {
         let id = request.name.split('@').next().unwrap_or_default();
         if id.parse::<Id<StoreRecord>>().is_ok() {
             return self.remove_copy(&request.name).await;
@@ -172,14 +172,6 @@ impl StoreService {
     ) -> RpcResult<pb::StoreInfo> {
         let (_, caller, upload) = request.into_parts();
         answer(self.called(&caller, "ImportStore").await?.import(upload).await)
-    }
-
-    pub(crate) async fn remove_store(
-        &self,
-        request: Request<pb::RemoveStoreRequest>,
-    ) -> RpcResult<pb::StoreInfo> {
-        let this = self.called(request.extensions(), "RemoveStore").await?;
-        answer(this.remove(request.into_inner()).await)
     }
 }
 

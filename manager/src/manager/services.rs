@@ -123,9 +123,10 @@ serve! { hosting_server::Hosting for Handlers {
 }}
 
 serve! { stores_server::Stores for Handlers {
-    stores: list_stores inspect_store export_store import_store remove_store list_store_details
+    stores: list_stores inspect_store export_store import_store list_store_details
         export_store_pages create_empty_store move_store adopt_store run_sql get_key set_key
         list_keys get_store_group recover_stores;
+    backups: remove_store;
 }}
 
 serve! { backups_server::Backups for Handlers {

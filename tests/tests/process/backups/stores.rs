@@ -130,6 +130,12 @@ fn a_restore_has_the_writes_that_waited_for_their_upload() -> Result<()> {
         skep(&daemon, &format!("{restore} {flags}"))?.ok()?;
         assert_eq!(skep(&daemon, "store get a/default n")?.ok()?.trim(), value);
     }
+    write("sloe")?;
+    let user = skep_tests::Visitor::enter(&skep(&daemon, "ui")?.ok()?)?;
+    let removal = r#"{"act":"remove","kind":"store","name":"a/default"}"#;
+    assert_eq!(user.ask("POST", "/api/act", removal)?.status, 200);
+    skep(&daemon, &format!("restore store {flags}"))?.ok()?;
+    assert_eq!(skep(&daemon, "store get a/default n")?.ok()?.trim(), "sloe");
     Ok(())
 }
 
