@@ -21,10 +21,8 @@ pub fn files(
     env: &BTreeMap<String, String>,
     read_file: &dyn ReadFile,
 ) -> Result<Vec<String>, ComposeError> {
-    let env = spec::with_env_files(env.clone(), dir, &[], read_file)?;
-    if let Some(named) = env.get("COMPOSE_FILE").filter(|named| !named.is_empty()) {
-        let separator = env.get("COMPOSE_PATH_SEPARATOR").map_or(":", String::as_str);
-        return Ok(named.split(separator).map(str::to_owned).collect());
+    if let Some(named) = named_files(dir, env, read_file)? {
+        return Ok(named);
     }
     let find = |names: &[&str]| {
         let there = |name: &&&str| read_file.has_entry(&path::absolute(dir, name));
@@ -32,6 +30,18 @@ pub fn files(
     };
     let Some(file) = find(&FILES) else { return Ok(Vec::new()) };
     Ok([Some(file), find(&OVERRIDES)].into_iter().flatten().collect())
+}
+
+/// The files in `COMPOSE_FILE`, which the directory's `.env` can set.
+pub fn named_files(
+    dir: &str,
+    env: &BTreeMap<String, String>,
+    read_file: &dyn ReadFile,
+) -> Result<Option<Vec<String>>, ComposeError> {
+    let env = spec::with_env_files(env.clone(), dir, &[], read_file)?;
+    let separator = env.get("COMPOSE_PATH_SEPARATOR").map_or(":", String::as_str);
+    let named = env.get("COMPOSE_FILE").filter(|named| !named.is_empty());
+    Ok(named.map(|named| named.split(separator).map(str::to_owned).collect()))
 }
 
 /// Whether a directory has a compose file with a standard name.

@@ -13,7 +13,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use skep_api::{Error, MountKind, Result, STACK_LABEL, ServiceSpec, Tenant, excerpt};
-use skep_compose::{Conversion, Options, ReadFile, SourceFile};
+use skep_compose::{Conversion, Options, ReadFile, SourceFile, discover};
 use skep_wire::{from_status, pb};
 
 use crate::api::Api;
@@ -33,7 +33,9 @@ pub(crate) struct Deploy {
     files: BTreeMap<String, String>,
     /// The paths that the project lacks. Without this list, it has only `files`.
     absent: Option<BTreeSet<String>>,
-    /// The files that override `compose`, in order.
+    /// The path of `compose`, if the user has chosen a directory. Its `COMPOSE_FILE` then applies.
+    source: String,
+    /// The files that override `compose`, in order, unless `COMPOSE_FILE` names them.
     overrides: Vec<String>,
     /// Whether the stack's services that the files lack are removed.
     prune: bool,
@@ -54,6 +56,8 @@ pub(crate) struct Deployed {
     /// The paths that the request must add to `files` or to `absent`. With any, nothing was done.
     wanted: BTreeSet<String>,
     stack: String,
+    /// The override files that apply.
+    overrides: Vec<String>,
     warnings: Vec<String>,
     actions: Vec<Action>,
     /// In a preview, the stack's services that the files lack, and that stay.
@@ -76,6 +80,8 @@ struct Files {
     absent: Option<BTreeSet<String>>,
     /// The paths that were read, and are neither sent nor absent.
     wanted: RefCell<BTreeSet<String>>,
+    /// The paths that were read outside the project's directory.
+    outside: RefCell<BTreeSet<String>>,
 }
 
 impl Files {
@@ -91,7 +97,10 @@ impl Files {
 
 impl ReadFile for Files {
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {
-        let path = in_project(path).ok_or(io::ErrorKind::NotFound)?;
+        let Some(path) = in_project(path) else {
+            self.outside.borrow_mut().insert(path.to_owned());
+            return Err(io::ErrorKind::NotFound.into());
+        };
         if let Some(bytes) = self.sent.get(path) {
             return Ok(bytes.clone());
         }
@@ -112,17 +121,20 @@ fn in_project(path: &str) -> Option<&str> {
 
 pub(crate) async fn deploy(
     State(api): State<Api>,
-    Json(deploy): Json<Deploy>,
+    Json(mut deploy): Json<Deploy>,
 ) -> std::result::Result<Json<Deployed>, Failure> {
     let env = tenant_variables(&api).await;
     let (request, mut warnings) = {
         let files = Files::of(&deploy)?;
-        let converted = request(&deploy, &files, env);
+        apply_compose_file(&mut deploy, &files, &env)?;
+        // The override files are not known until `.env` is.
+        let is_known = files.wanted.borrow().is_empty();
+        let converted = is_known.then(|| request(&deploy, &files, env));
         let wanted = files.wanted.into_inner();
-        if !wanted.is_empty() {
-            return Ok(Json(Deployed { wanted, ..Deployed::default() }));
+        match converted.filter(|_| wanted.is_empty()) {
+            Some(converted) => converted?,
+            None => return Ok(Json(Deployed { wanted, ..Deployed::default() })),
         }
-        converted?
     };
     let (stack, mut kept) = (request.stack.clone(), Vec::new());
     if request.dry_run && !request.prune {
@@ -143,7 +155,33 @@ pub(crate) async fn deploy(
         Action { verb, kind, name: action.name, changes: action.changes, values }
     };
     let actions = actions.into_iter().map(action).collect();
-    Ok(Json(Deployed { stack, warnings, actions, kept, ..Deployed::default() }))
+    let overrides = deploy.overrides;
+    Ok(Json(Deployed { stack, overrides, warnings, actions, kept, ..Deployed::default() }))
+}
+
+/// Takes the override files from `COMPOSE_FILE`, as the CLI does in the project's directory.
+fn apply_compose_file(
+    deploy: &mut Deploy,
+    files: &Files,
+    env: &BTreeMap<String, String>,
+) -> Result<()> {
+    if deploy.source.is_empty() {
+        return Ok(());
+    }
+    let named = discover::named_files(DIRECTORY, env, files).map_err(Error::from);
+    let named = named.map_err(|error| Error { message: as_written(&error.message), ..error })?;
+    let Some(named) = named else { return Ok(()) };
+    let mut named = named.iter().map(|name| name.trim_start_matches("./").to_owned());
+    let first = named.next().unwrap_or_default();
+    if first != deploy.source {
+        let (first, source) = (excerpt(&first), excerpt(&deploy.source));
+        let message =
+            format!("COMPOSE_FILE in .env begins with {first}, but the form has {source}");
+        return Err(Error::invalid(message)
+            .hint("choose that file and those that it needs, or use `skep stack deploy`"));
+    }
+    deploy.overrides = named.collect();
+    Ok(())
 }
 
 /// The names of the stack's services that `request` lacks.
@@ -228,15 +266,11 @@ fn convert(
     let options = Options { env, working_dir: DIRECTORY.to_owned(), ..Options::default() };
     let mut loaded = skep_compose::load(&sources, &options, files)?;
     skep_compose::advise(&mut loaded, &sources, &options, files);
-    let stack = match stack.trim() {
-        "" => loaded.project.name.clone(),
-        name => name.to_owned(),
-    };
-    if stack.is_empty() {
-        return Err(
-            Error::invalid("the stack has no name").hint("enter one, or set `name:` in the file")
-        );
-    }
+    let in_file = &loaded.project.name;
+    let stack = discover::name(Some(stack.trim()), &options.env, DIRECTORY, in_file, files)?;
+    let stack = stack.ok_or_else(|| {
+        Error::invalid("the stack has no name").hint("enter one, or set `name:` in the file")
+    })?;
     let conversion = Conversion { env: options.env.clone(), compat: options.compat };
     let spec = skep_compose::convert_files(&stack, &loaded.project, &conversion, files, &sources)?;
     spec.services.iter().try_for_each(refuse_project_binds)?;
@@ -254,7 +288,8 @@ fn convert(
         ..Default::default()
     };
     let warnings = loaded.warnings.iter().map(|warning| warning.to_string().trim().to_owned());
-    Ok((request, warnings.collect()))
+    let unread = |path| format!("{path} is outside the project's directory, so it is not read");
+    Ok((request, warnings.chain(files.outside.take().into_iter().map(unread)).collect()))
 }
 
 /// A node would mount one of its own directories instead.
@@ -334,5 +369,33 @@ mod tests {
         assert_eq!(asked(" ", named, &[]).expect("a stack").stack, "shop");
         assert_eq!(asked("other", named, &[]).expect("a stack").stack, "other");
         assert!(asked("", &named.replace("name: shop\n", ""), &[]).is_err());
+        let env = [(".env", &b"COMPOSE_PROJECT_NAME=staging"[..])];
+        assert_eq!(asked("", named, &env).expect("a stack").stack, "staging");
+    }
+
+    #[test]
+    fn a_directorys_compose_file_variable_names_its_overrides() {
+        let overrides = |source: &str, env: &str| {
+            let files = [(".env".to_owned(), STANDARD.encode(env))].into();
+            let (source, overrides) = (source.to_owned(), vec!["dev.yaml".to_owned()]);
+            let mut deploy = Deploy { source, overrides, files, ..Deploy::default() };
+            let files = Files::of(&deploy).expect("Base64");
+            apply_compose_file(&mut deploy, &files, &BTreeMap::new()).ok()?;
+            Some(deploy.overrides.join(" "))
+        };
+        let env = "COMPOSE_FILE=./compose.yaml:prod.yaml";
+        assert_eq!(overrides("compose.yaml", env).as_deref(), Some("prod.yaml"));
+        assert_eq!(overrides("compose.yaml", "A=1").as_deref(), Some("dev.yaml"));
+        assert_eq!(overrides("", env).as_deref(), Some("dev.yaml"));
+        assert_eq!(overrides("other.yaml", env), None);
+    }
+
+    #[test]
+    fn an_optional_file_outside_the_project_is_named() {
+        let compose =
+            "services: {web: {image: web, env_file: [{path: ../a.env, required: false}]}}";
+        let deploy = Deploy { stack: "s".into(), compose: compose.into(), ..Deploy::default() };
+        let (_, warnings) = request(&deploy, &Files::default(), BTreeMap::new()).expect("a stack");
+        assert_eq!(warnings, ["../a.env is outside the project's directory, so it is not read"]);
     }
 }

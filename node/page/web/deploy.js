@@ -6,8 +6,8 @@ import { h } from "./dom.js";
 import { link, may } from "./swarm.js";
 import { bytes, quoted } from "./words.js";
 
-/** @typedef {{stack: string, compose: string, prune: boolean, overrides: string[], files: Record<string, string>, absent: string[]}} Request */
-/** @typedef {{request: Request, told: {stack: string, actions: object[], kept: string[], warnings: string[]}, sent: Map<string, string>}} Preview `sent` has the chosen file for each path of the request. */
+/** @typedef {{stack: string, compose: string, prune: boolean, source: string, overrides: string[], files: Record<string, string>, absent: string[]}} Request */
+/** @typedef {{request: Request, told: {stack: string, overrides: string[], actions: object[], kept: string[], warnings: string[]}, sent: Map<string, string>}} Preview `sent` has the chosen file for each path of the request. */
 
 const SAMPLE = `services:
   web:
@@ -59,7 +59,7 @@ export function deploy(show) {
         h("select", { value: prune ? "Remove them" : "Keep them", onchange: ({ target }) => ((form.prune = target.value === "Remove them"), edited()) },
           h("option", null, "Keep them"), h("option", null, "Remove them"))),
       h("button", { disabled: busy || !compose.trim() }, busy ? "Working …" : shown ? "Deploy" : "Show what changes"),
-      h("p", { class: "command" }, h("code", null, `skep stack deploy${shown ? "" : " --dry-run"}${prune ? " --prune" : ""} -c ${[form.source || "compose.yml", ...overrides()].map(quoted).join(" -c ")} ${quoted(name)}`))),
+      h("p", { class: "command" }, h("code", null, `skep stack deploy${shown ? "" : " --dry-run"}${prune ? " --prune" : ""} -c ${[form.source || "compose.yml", ...(shown?.told.overrides ?? overrides())].map(quoted).join(" -c ")} ${quoted(name)}`))),
     h("p", { key: "upload", class: "links" }, "Have a .wasm file? ", h("a", { href: "#/upload" }, "Upload a component")),
   ]];
 }
@@ -80,7 +80,8 @@ function chosenFiles() {
 }
 
 /** @param {Preview} preview */
-function differences({ told: { actions, kept, warnings }, sent }) {
+function differences({ request, told: { actions, kept, warnings }, sent }) {
+  const missing = request.absent.filter((path) => path !== ".env" || (form.directory && request.compose.includes("$")));
   const signs = { create: "+", update: "~", remove: "−" };
   const labels = { create: "Creating", update: "Updating", remove: "Removing" };
   const lines = effective(actions);
@@ -95,6 +96,7 @@ function differences({ told: { actions, kept, warnings }, sent }) {
         ` ${kind} `, h("strong", null, name), changes.length > 0 && h("span", { class: "soft" }, ` ${changes.join(", ")}`), verb === "update" && values.map(value)))),
     kept.map((name) => h("p", { key: `kept ${name}` }, "Service ", h("strong", null, name), " is no longer in the file, and stays as it is.")),
     warnings.map((warning) => h("p", { class: "soft" }, warning)),
+    missing.length > 0 && h("p", { key: "missing", class: "soft" }, `Not among the chosen files, so not applied: ${missing.join(", ")}. A browser omits symbolic links.`),
     sent.size > 0 && [h("h3", null, "Files that are sent"), h("ul", { key: "sent", "aria-label": "Files that are sent" }, [...sent].map(file))]);
 }
 
@@ -151,7 +153,7 @@ const overrides = () => (STANDARD.includes(form.source) ? OVERRIDES.filter((name
  * @returns {Promise<Preview>}
  */
 async function preview() {
-  const request = { stack: form.stack || (link.stack ?? ""), compose: form.compose, prune: form.prune, overrides: overrides(), files: {}, absent: [] };
+  const request = { stack: form.stack || (link.stack ?? ""), compose: form.compose, prune: form.prune, source: form.directory && form.source, overrides: overrides(), files: {}, absent: [] };
   const sent = new Map();
   for (;;) {
     const told = await post("/api/deploy", { ...request, then: "tell" }).catch((error) => {
