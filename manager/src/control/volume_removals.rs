@@ -37,21 +37,27 @@ impl BackupService {
     /// Only a manager may name a user. A worker's report is logged under the worker's own name.
     async fn log_removal(&self, request: Request<pb::ReportRemovalRequest>) -> Result<()> {
         let (view, peer) = (self.control.view(), peer(&request)?);
-        let pb::ReportRemovalRequest { volumes, is_prune, credential, from } = request.into_inner();
+        let pb::ReportRemovalRequest { volumes, is_prune, is_import, credential, from } =
+            request.into_inner();
         let node = view.find_node(&peer.node.to_string())?;
         let host = &node.description.hostname;
         let (name, call, stack) = if [peer.role, node.role] == [NodeRole::Manager; 2] {
             let user = credential.parse().map_or(Caller::Local, Caller::User);
             let stack = access::tenant_of(&view, user).map(|it| it.name.clone());
-            let call = if is_prune { "PruneVolumes" } else { "RemoveVolume" };
+            let call = match (is_import, is_prune) {
+                (true, _) => "Import",
+                (_, true) => "PruneVolumes",
+                _ => "RemoveVolume",
+            };
             (access::name_of(&view, Some(&user)), call, stack)
         } else {
             (format!("node {host}"), "ReportRemoval", None)
         };
         let by = Author { name, from: format!("{} at {host}", excerpt(&from)), call: call.into() };
         let control = Control(Arc::new(Inner { by, stack, ..Inner::clone(&self.control.0) }));
+        let verb = if is_import { "import into" } else { "remove" };
         let lines =
-            volumes.iter().map(|it| format!("remove volume {:?} on node {host}", excerpt(it)));
+            volumes.iter().map(|it| format!("{verb} volume {:?} on node {host}", excerpt(it)));
         Self { control, ..self.clone() }.audit(lines.collect()).await
     }
 

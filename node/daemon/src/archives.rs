@@ -14,7 +14,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::control::caller;
-use crate::remote_commands::check_location;
+use crate::remote_commands::{check_location, is_forwarded};
+use crate::removal_log::{self, Report};
 use crate::swarm::{State, Swarm};
 use crate::tasks::{TenantCopy, admit_copy, check_write, task_id};
 
@@ -62,7 +63,10 @@ impl Service {
         &self,
         request: Request<Streaming<pb::ArchiveImportChunk>>,
     ) -> Reply<Response<pb::ArchiveImported>> {
-        let caller = caller(&request);
+        let (caller, mut report) = (caller(&request), removal_log::report_of(&request, false));
+        report.is_import = true;
+        // The leader has logged a call that it relays.
+        let report = (!is_forwarded(request.extensions())).then_some(report);
         let (_, call, mut stream) = request.into_parts();
         let pb::ArchiveImportChunk { location, data, last } =
             stream.message().await?.unwrap_or_default();
@@ -77,7 +81,7 @@ impl Service {
                     check_write(&service.swarm, caller, &location.task).await?;
                     service.extract(copy, &location, upload).await
                 }
-                false => service.import_volume(&location, upload).await,
+                false => service.import_volume(&location, upload, report).await,
             }
         });
         import.await.map_err(internal).flatten().map_err(status)?;
@@ -176,7 +180,12 @@ impl Service {
         })
     }
 
-    async fn import_volume(&self, location: &pb::ArchiveLocation, upload: Upload) -> Result<()> {
+    async fn import_volume(
+        &self,
+        location: &pb::ArchiveLocation,
+        upload: Upload,
+        report: Option<Report>,
+    ) -> Result<()> {
         let (volumes, name) = (self.swarm.volume_store().await?, &location.volume);
         let is_new = volumes.inspect(name).is_err();
         if !is_new {
@@ -189,7 +198,12 @@ impl Service {
                 .hint("scale the service to 0 first, or import into a new volume"));
         }
         let volume = volumes.create(name, BTreeMap::new())?;
-        let result = self.extract(None, location, upload).await;
+        let mut result = self.extract(None, location, upload).await;
+        // Even a failed import may have replaced files.
+        if let Some(report) = report.filter(|_| !is_new) {
+            let done = std::future::ready((vec![name.clone()], result));
+            result = removal_log::logged(self.swarm.clone(), report, done).await;
+        }
         // A task or another import may have written to the new volume in the meantime.
         let is_empty = || volume.mountpoint.read_dir().is_ok_and(|mut all| all.next().is_none());
         if result.is_err()

@@ -1,4 +1,4 @@
-//! Reports the volumes that users remove on this node to the leader, for the audit log.
+//! Reports the volumes that users remove or overwrite on this node to the leader, for the audit log.
 //!
 //! A removal with `--force` needs no leader, so its report stays in a file until a leader has it.
 //! The file is written after the removal, which must also work on a full disk.
@@ -28,6 +28,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 pub(crate) struct Report {
     volumes: Vec<String>,
     is_prune: bool,
+    pub(crate) is_import: bool,
     credential: String,
     from: String,
 }
@@ -39,7 +40,7 @@ pub(crate) fn report_of<T>(request: &Request<T>, is_prune: bool) -> Report {
         _ => String::new(),
     };
     let from = request.extensions().get::<Remote>().map(|it| it.0.to_string()).unwrap_or_default();
-    Report { volumes: Vec::new(), is_prune, credential, from }
+    Report { volumes: Vec::new(), is_prune, is_import: false, credential, from }
 }
 
 /// Runs `remove`, and reports the volumes that it has listed, even if it fails or its user disconnects.
@@ -52,7 +53,8 @@ pub(crate) async fn logged<T: Send + 'static>(
         let outcome;
         (report.volumes, outcome) = remove.await;
         if !report.volumes.is_empty() {
-            tracing::info!(volumes = ?report.volumes, from = report.from, "a user removed volumes");
+            let verb = if report.is_import { "imported into" } else { "removed" };
+            tracing::info!(volumes = ?report.volumes, from = report.from, "a user {verb} volumes");
             let nanos = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
             let file = swarm.machine().data_dir.removals().join(format!("{nanos:020}.json"));
             let (path, stored) = (file.clone(), report.clone());
@@ -100,8 +102,8 @@ fn saved(directory: &Path) -> Vec<(PathBuf, Report)> {
 }
 
 async fn send(swarm: Weak<Swarm>, file: PathBuf, report: Report) {
-    let Report { volumes, is_prune, credential, from } = report;
-    let request = pb::ReportRemovalRequest { volumes, is_prune, credential, from };
+    let Report { volumes, is_prune, is_import, credential, from } = report;
+    let request = pb::ReportRemovalRequest { volumes, is_prune, is_import, credential, from };
     while let Some(swarm) = swarm.upgrade() {
         let is_settled = is_settled(swarm, request.clone());
         if tokio::time::timeout(REPORT_TIME_MAX, is_settled).await == Ok(true) {

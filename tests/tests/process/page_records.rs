@@ -83,11 +83,13 @@ fn each_role_gets_only_the_records_that_it_may_see() -> Result<()> {
     let refused = create(json!({ "name": "late", "role": "viewer", "expires": "soon" }))?;
     assert_eq!(refused["message"], "the lifetime `soon` is not a duration");
     skep(&daemon, "volume create spare")?;
+    daemon.skep_input(&["volume", "import", "spare"], &[0; 1024])?.ok()?;
     let mut remove = daemon.client();
     daemon
         .run(remove.env("SKEP_TOKEN", token_in(&operator)?).args(["volume", "rm", "spare"]))?
         .ok()?;
     let log = skep(&daemon, "events --audit --format {{.Name}}:{{.Call}}:{{.Changes}}")?;
+    assert!(log.contains("admin:Import:import into volume \"spare\" on node "), "{log}");
     assert!(log.contains("otto:RemoveVolume:remove volume \"spare\" on node "), "{log}");
     Ok(())
 }
