@@ -195,12 +195,15 @@ fn announce_start(swarm: &Swarm) {
     system::notify("READY=1");
 }
 
+/// How long systemd must let a stop take: the default grace period of message handlers, and a minute.
+const STOP_TIME: std::time::Duration = std::time::Duration::from_mins(6);
+
 /// Notifies the service manager, and hands the sockets over before a restart.
 async fn prepare_stop(swarm: &Swarm, ending: Ending) -> Parting {
     match ending {
         Ending::Stopped => {
             tracing::info!("stopping");
-            system::notify("STOPPING=1");
+            system::notify(&format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}", STOP_TIME.as_micros()));
             Parting::Stops
         }
         Ending::Returns => {

@@ -10,11 +10,11 @@ use skep_tests::{LIMIT, binary};
 
 use super::reader::Reader;
 
-fn wait_until_ready(systemd: &UnixDatagram) -> Result<()> {
+fn wait_until_told(systemd: &UnixDatagram, state: &str) -> Result<()> {
     let mut message = [0; 1024];
     loop {
-        let length = systemd.recv(&mut message).context("the daemon did not report READY=1")?;
-        if String::from_utf8_lossy(&message[..length]).contains("READY=1") {
+        let length = systemd.recv(&mut message).with_context(|| format!("no {state}"))?;
+        if String::from_utf8_lossy(&message[..length]).contains(state) {
             return Ok(());
         }
     }
@@ -45,13 +45,15 @@ fn a_user_service_starts_reloads_and_keeps_the_shop_after_a_crash() -> Result<()
     reader.daemon.set_env(vec![("NOTIFY_SOCKET".to_owned(), socket.display().to_string())]);
     reader.daemon.kill()?;
     reader.daemon.restart()?;
-    wait_until_ready(&systemd)?;
+    wait_until_told(&systemd, "READY=1")?;
     reader.sh(setting("ExecReload=")?)?;
-    wait_until_ready(&systemd)?;
+    wait_until_told(&systemd, "READY=1")?;
 
     reader.enter(&home.join(".config/skep"))?;
     reader.follow("swarm/operations.md", "## Restart a daemon", &[])?;
     reader.follow("swarm/upgrading.md", "# Upgrading", &[])?;
     reader.enter(&project)?;
-    reader.follow("start/sample-app.md", "## Deploy it", &["stack deploy"])
+    reader.follow("start/sample-app.md", "## Deploy it", &["stack deploy"])?;
+    reader.daemon.stop()?;
+    wait_until_told(&systemd, "STOPPING=1\nEXTEND_TIMEOUT_USEC=360000000")
 }
