@@ -10,7 +10,7 @@ mod follow;
 mod parts;
 
 use skep_api::{
-    Error, ErrorKind, ImageInfo, Result, STACK_LABEL, SecretBytes, Service, ServiceSpec,
+    Error, ErrorKind, ImageInfo, Reference, Result, STACK_LABEL, SecretBytes, Service, ServiceSpec,
     SigningKey, Tenant, excerpt,
 };
 use skep_images::Silent;
@@ -52,6 +52,13 @@ impl Inner {
             }
             None => {
                 pin(&*self.images, lookup, spec, before, found).await?;
+                // A digest says nothing about its tag, which another build may be moving.
+                if let Some((name, _)) = self.images.loaded(&requested)
+                    && requested.contains('@')
+                    && view.image_named(&name).is_some()
+                {
+                    found.loaded.remove(&name);
+                }
                 if !is_kept {
                     Box::pin(self.prove_for_stack(spec, found)).await?;
                 }
@@ -84,6 +91,14 @@ impl Inner {
             found.describe(&*self.images, &pinned);
             component.image = pinned;
             return Ok(());
+        }
+        if let Some((name, _)) = image.split_once('@')
+            && view.image_named(name).is_some_and(|listed| listed.meta.stack == *stack)
+            && Reference::parse(name).is_some_and(|parsed| parsed.host.is_none())
+        {
+            let message = format!("another build has replaced image {}", excerpt(&image));
+            return Err(Error::new(ErrorKind::FailedPrecondition, message)
+                .hint("nothing was deployed; deploy again with --build to replace that build"));
         }
         let store = self.store.for_stack(view.images_run_by(stack));
         let login = credentials(component.registry_auth.as_ref())?;

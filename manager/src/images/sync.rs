@@ -108,7 +108,7 @@ async fn claim(store: &ImageStore, view: &View, name: &str) -> skep_api::Result<
 /// Fetches a service's image if the store lists it and this manager lacks it: most other managers
 /// have it, and its name must be pinned here.
 pub(crate) async fn fetch_listed(group: &Group, store: &ImageStore, name: &str) {
-    let view = group.reader().view();
+    let (view, name) = (group.reader().view(), name.split_once('@').map_or(name, |it| it.0));
     let listed = view.image_named(name).or_else(|| view.image_named(&format!("{name}:latest")));
     if let Some(listed) = listed {
         let fetched = fetch(group, store, &view, &listed.name, listed.info.digest);

@@ -114,6 +114,31 @@ fn a_deploy_takes_the_digests_of_another_stack() -> Result<()> {
     fs::write(daemon.dir().join("compose.yaml"), "services: {api: {image: 'staging-web'}}")?;
     let printed = admin("stack deploy --images-from staging shop")?.refused()?;
     ensure!(printed.contains("staging_api: there is no such service"), "{printed}");
+    compose(&daemon, "image: staging-web, deploy: {placement: {constraints: [node.labels.a==b]}}")?;
+    admin("stack deploy -d unplaced")?.ok()?;
+    let printed = admin("stack deploy -d --images-from unplaced shop")?.refused()?;
+    ensure!(printed.contains("unplaced_web: none of its tasks is running"), "{printed}");
+    Ok(())
+}
+
+#[test]
+fn a_token_keeps_its_names_through_a_promotion_a_hotfix_and_a_rival_build() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    let token = run(&daemon, "", "access create --role operator --stack staging ci")?.ok()?;
+    let build = |token: &str, page: &str| {
+        fs::create_dir_all(daemon.dir().join("site"))?;
+        fs::write(daemon.dir().join("site/index.html"), page)?;
+        compose(&daemon, "build: site, deploy: {update_config: {monitor: 1ms}}")?;
+        run(&daemon, token, "stack deploy --build staging")?.ok()
+    };
+    build(&token, "first")?;
+    run(&daemon, "", "stack deploy --images-from staging shop")?.ok()?;
+    build("", "hotfix")?;
+    build(&token, "second")?;
+    let displaced = format!("staging-web:latest@sha256:{}", "1".repeat(64));
+    compose(&daemon, &format!("image: '{displaced}'"))?;
+    let printed = run(&daemon, &token, "stack deploy -d staging")?.refused()?;
+    ensure!(printed.contains("another build has replaced image"), "{printed}");
     Ok(())
 }
 

@@ -175,8 +175,11 @@ impl View {
             return true;
         }
         let is_used = self.services().filter(|it| it.meta.stack != stack).any(|it| {
-            is_same(&it.spec.task.component.image)
-                || it.spec.labels.get(STACK_IMAGE_LABEL).is_some_and(|stated| is_same(stated))
+            let stated = it.spec.labels.get(STACK_IMAGE_LABEL);
+            // A deploy that names a digest, as `--images-from` does, does not read the tag.
+            !stated.is_some_and(|stated| stated.contains('@'))
+                && (is_same(&it.spec.task.component.image)
+                    || stated.is_some_and(|stated| is_same(stated)))
         });
         let run = self.images_run_by(stack);
         !is_used
