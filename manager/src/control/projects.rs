@@ -145,7 +145,12 @@ impl Inner {
             visitors: view
                 .tenants()
                 .filter(is_wanted)
-                .map(|it| visitor_row(&view, it, date))
+                .map(|it| {
+                    let mut row = visitor_row(&view, it, date);
+                    // A tenant's view has no invitations.
+                    row.is_invitation_removed &= self.stack.is_none();
+                    row
+                })
                 .collect(),
         }
     }

@@ -164,6 +164,11 @@ impl Inner {
         if !request.dry_run {
             plan = writer.submit(&mut found, kind, Commit::Always, &mut draft).await?;
         }
+        if let Some(tenant) = self.view().tenant_of_stack(stack).filter(|it| it.suspended) {
+            let name = &tenant.name;
+            plan.warnings
+                .push(format!("tenant {name} is suspended, so nothing starts until it is resumed"));
+        }
         Ok(pb::RestoreRevisionResponse {
             actions: plan.actions.iter().map(action).collect(),
             effects: revision::reset_effects(&plan.actions),

@@ -18,21 +18,23 @@ const RESULT_BYTES_MAX: usize = 1 << 20;
 const CELL_BYTES_MAX: usize = 4 << 10;
 
 pub(crate) async fn list(State(api): State<Api>) -> Result<Json<Vec<Value>>, Failure> {
-    let (stores, group, backups) = tokio::join!(
+    let (stores, group, backups, lineage) = tokio::join!(
         async { api.stores().list_store_details(pb::ListStoresRequest {}).await },
         async { api.stores().get_store_group(pb::GetStoreGroupRequest {}).await },
         async { api.backups().get_backup_status(pb::GetBackupStatusRequest::default()).await },
+        async { api.backups().get_lineage(pb::GetLineageRequest::default()).await },
     );
     let stores = stores.map_err(refused)?.into_inner().stores;
     let group = group.map_err(refused)?.into_inner();
     // Only swarm-wide credentials may read it.
     let backups = backups.ok().map(tonic::Response::into_inner);
+    let lineage = lineage.map(|it| it.into_inner().items).unwrap_or_default();
     let row = |details: pb::StoreDetails| {
         let state = details.state().as_str_name().to_lowercase();
         let store = details.info.unwrap_or_default();
         let copy = |it: &pb::StoreGroupMember| json!({ "node": it.node_name, "state": it.state });
         let copies = Vec::from_iter(group.members.iter().map(copy));
-        let backup = backups.as_ref().map(|status| backup(status, &store.name));
+        let backup = backups.as_ref().map(|status| backup(status, &lineage, &store.name));
         json!({
             "id": store.id,
             "name": store.name,
@@ -49,17 +51,20 @@ pub(crate) async fn list(State(api): State<Api>) -> Result<Json<Vec<Value>>, Fai
     Ok(Json(stores.into_iter().map(row).collect()))
 }
 
-fn backup(status: &pb::BackupStatus, store: &str) -> Value {
+fn backup(status: &pb::BackupStatus, lineage: &[pb::LineageItem], store: &str) -> Value {
     let item = status.items.iter().find(|item| item.kind == "store" && item.name == store);
     let item = item.cloned().unwrap_or_default();
+    let fault = item.lineage_in(lineage).filter(|it| !it.fault.is_empty());
+    let fault = fault.map(|it| format!("Its backup's status is {}; see Backups.", it.fault));
+    let mut errors = [&item.error, &status.error].into_iter().chain(&fault);
     // The item's own date is only that of the last request which it is known to cover.
     let at_secs = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().saturating_sub(item.age_secs);
     json!({
         "enabled": status.enabled,
         "at": item.as_of_ns.map(|_| at_secs * 1000),
-        "current": item.current,
+        "current": item.current && fault.is_none(),
         "overdue": item.age_secs > item.age_limit_secs,
-        "error": if item.error.is_empty() { &status.error } else { &item.error },
+        "error": errors.find(|it| !it.is_empty()).map_or("", String::as_str),
     })
 }
 

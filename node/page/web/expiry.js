@@ -96,7 +96,7 @@ export function endedCard({ tenant, token }, changed, signIn) {
   const drafts = Object.keys(draftsOf({ tenant, token })).length > 0;
   return h("section", { class: "card ended", "aria-labelledby": "ended" },
     h("h2", { id: "ended" }, `The demo ${tenant} has ended.`),
-    h("p", null, isGone ? "It has expired or was deleted, or its host has closed it." : visitor ? `Your code is still there. ${until}` : "Looking for your code …"),
+    h("p", null, isGone ? "It has expired or was deleted, or its host has suspended or closed it." : visitor ? `Your code is still there. ${until}` : "Looking for your code …"),
     !isGone && h("button", { type: "button", onclick: () => saveWork(tenant, token) }, "Download your code"),
     isGone && drafts && h("button", { type: "button", onclick: () => saveDrafts(tenant, token) }, "Download your unsaved changes"),
     !isGone && h("p", { class: "soft" }, "If the host gives you more time, this page returns to your app."));

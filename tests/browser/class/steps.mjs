@@ -65,5 +65,7 @@ export async function confirm(page, name, effect, action = name) {
 export async function reset(host, name, service = `${name}_web`) {
   const effect = `service ${service} restarts with the starter's code`;
   await confirm(host, `Reset ${name}`, effect, "Reset");
-  await said(host, effect);
+  await said(host, effect).catch(async (error) => {
+    throw new Error(`the page says: ${await host.locator("#said, dialog").allTextContents()}`, { cause: error });
+  });
 }

@@ -134,16 +134,12 @@ fn saves_obey_roles_quotas_and_signatures_and_are_audited() -> Result<()> {
         assert_eq!(saved.status, 200, "{saved:?}");
         wait_for("the save", || http::get(port, "/"), |page| page.body == text)?;
     }
+    let rollback = r#"{"act":"rollback","service":"ann_web"}"#;
+    assert_eq!(ann.ask("POST", "/api/act", rollback)?.status, 200);
+    wait_for("the earlier save", || http::get(port, "/"), |page| page.body == "7")?;
     run("skep service update -d --label-add skep.routes=ann.demo.test ann_web")?;
     let password = r#"{"act":"set","service":"ann_web","user":"a","password":"b"}"#;
     assert_eq!(ann.ask("POST", "/api/password", password)?.status, 200);
-    let listed = ann.ask("GET", "/api/sources/versions?service=ann_web", "")?.json()?;
-    let current = image()?;
-    let mut images = listed["versions"].as_array().into_iter().flatten().map(|it| &it["image"]);
-    let earlier = json!({ "service": "ann_web", "image": images.find(|it| **it != current) });
-    let restored = ann.ask("POST", "/api/sources/versions", &earlier.to_string())?;
-    assert_eq!(restored.status, 200, "{restored:?}");
-    wait_for("the earlier save", || http::get(port, "/"), |page| page.body == "7")?;
     // As `docker stack deploy` does.
     let mut spec = http::get_unix(&daemon.socket(), "/services/ann_web")?.json()?["Spec"].take();
     spec["Labels"]["skep.routes"] = json!("ann.demo.test");

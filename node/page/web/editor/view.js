@@ -33,6 +33,8 @@ const PANES = ["Code", "App", "Log", "Shell"];
 const FILES_MAX = 3;
 /** @type {Map<string, Editor>} */
 const editors = new Map();
+/** The names of the services that were open, by their IDs. @type {Map<string, string>} */
+const names = new Map();
 
 await new Promise((onload, onerror) =>
   document.head.append(Object.assign(document.createElement("link"), { rel: "stylesheet", href: "/editor/style.css", onload, onerror })));
@@ -46,7 +48,12 @@ window.addEventListener("keydown", (event) => {
 
 /** @param {string} id @param {() => void} changed */
 export function view(id, changed) {
-  if (!swarm.service.has(id)) return placeholder(isFresh() ? "This service no longer exists." : "Only a leader can tell whether this service exists.");
+  const service = swarm.service.get(id);
+  if (service) names.set(id, service.name);
+  // A reset creates a removed service again, with another ID.
+  const successor = !service && [...swarm.service.values()].find(({ name }) => name === names.get(id));
+  if (successor) location.replace(`#/code/${successor.id}`);
+  if (!service) return placeholder(isFresh() ? "This service no longer exists." : "Only a leader can tell whether this service exists.");
   const found = editors.get(id) ?? new Editor(new Project(id, changed));
   editors.set(id, found);
   return found.view();
