@@ -29,6 +29,8 @@ await ann.getByText("moved 0").waitFor();
 assert.match(await ann.locator(".console").textContent(), /style\.css/);
 await preview(ann, "/");
 await state(ann, "request failed");
+// This report adds a loss to the reset, which would need a second confirmation.
+await until(() => skep("service ps --no-trunc ann_web"), /wrote outside its volumes/);
 await reset(host, "ann");
 await alert(ann, RESET).waitFor();
 await shows(ann, "Leave a note");

@@ -7,9 +7,14 @@ const OPTIONS = { viewport: { width: 1280, height: 720 }, ignoreHTTPSErrors: tru
 
 export const button = (page, name) => page.getByRole("button", { name, exact: true });
 export const code = (page) => page.locator(".area textarea");
-export const state = (page, word) => page.locator("header .state", { hasText: word }).waitFor();
+/** Adds what the page reports instead to the error of a wait. */
+const explained = (page) => async (cause) => {
+  const texts = await page.locator("header .state, #said, dialog, [role=alert]").allTextContents();
+  throw new Error(`the page says ${JSON.stringify(texts)}\n${skep("service ps --no-trunc ann_web")}${skep("service logs --tail 15 ann_web")}`, { cause });
+};
+export const state = (page, word) => page.locator("header .state", { hasText: word }).waitFor().catch(explained(page));
 export const shows = (page, text) => page.frameLocator("iframe").getByText(text).waitFor();
-export const said = (page, text) => page.locator("#said", { hasText: text }).waitFor();
+export const said = (page, text) => page.locator("#said", { hasText: text }).waitFor().catch(explained(page));
 export const alert = (page, text) => page.getByRole("alert").filter({ hasText: text });
 export const seat = (host, name) => host.locator(".seats li", { has: host.getByRole("link", { name: `Code of ${name}` }) });
 export const updated = (service) => until(() => skep(`service inspect -f {{.UpdateStatus.State}} ${service}`), /completed$/);
@@ -65,7 +70,5 @@ export async function confirm(page, name, effect, action = name) {
 export async function reset(host, name, service = `${name}_web`) {
   const effect = `service ${service} restarts with the starter's code`;
   await confirm(host, `Reset ${name}`, effect, "Reset");
-  await said(host, effect).catch(async (error) => {
-    throw new Error(`the page says: ${await host.locator("#said, dialog").allTextContents()}`, { cause: error });
-  });
+  await said(host, effect);
 }
