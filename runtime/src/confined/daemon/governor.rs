@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::DropGuard;
 
 use super::process::Process;
-use super::quota::{CpuAccount, fair_share};
+use super::quota::{CpuAccount, Held, available_memory, fair_share};
 use super::stderr::Stderr;
 use super::tenant::Tenant;
 use crate::confined::protocol::{ToChild, VERB};
@@ -183,18 +183,18 @@ impl Group {
         let quota = self.tenant.memory_quota();
         let live = self.members.iter_mut().filter(|member| member.process.outcome.get().is_none());
         let counted = |member: &Member| member.memory().saturating_sub(PROCESS_ALLOWANCE_BYTES);
-        let mut live: Vec<_> = live.map(|member| (counted(member), member)).collect();
-        let total: u64 = live.iter().map(|(bytes, _)| bytes).sum();
+        let held =
+            |member: &Member| Held { is_idle: member.process.is_idle(), bytes: counted(member) };
+        let (all, mut live): (Vec<_>, Vec<_>) = live.map(|member| (held(member), member)).unzip();
+        let total: u64 = all.iter().map(|held| held.bytes).sum();
         if total.saturating_sub(quota) > OVERDRAFT_BYTES_MAX
-            && let Some((_, largest)) = live.iter().max_by_key(|(bytes, _)| *bytes)
+            && let Some((_, largest)) = all.iter().zip(&live).max_by_key(|(held, _)| **held)
         {
             let (total, quota) = (spaced(Bytes(total)), spaced(Bytes(quota)));
             let reason = format!("the tenant used {total} of its memory quota of {quota}");
             return largest.process.kill(reason);
         }
-        for (own, member) in &mut live {
-            // Whole mebibytes, so that small changes send no message.
-            let available = quota.saturating_sub((total - *own) >> 20 << 20);
+        for (available, member) in available_memory(quota, &all).zip(&mut live) {
             if std::mem::replace(&mut member.announced, (quota, available)) != (quota, available) {
                 member.process.channel.open(&ToChild::Memory { quota, available });
             }

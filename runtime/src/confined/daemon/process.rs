@@ -137,6 +137,11 @@ impl Process {
         self.end(Outcome::Failed(format!("the tenant's process was killed: {reason}")));
     }
 
+    /// Whether it has no task or store at present.
+    pub(super) fn is_idle(&self) -> bool {
+        self.leases.lock().0 == 0
+    }
+
     pub(super) fn is_unused(&self) -> bool {
         matches!(*self.leases.lock(), (0, since) if since.elapsed() > LINGER)
     }

@@ -1,4 +1,4 @@
-//! The arithmetic of tenants' CPU quotas. Nothing here measures or waits.
+//! The arithmetic of tenants' CPU and memory quotas. Nothing here measures or waits.
 
 use skep_api::OrderBy;
 
@@ -58,9 +58,33 @@ pub(super) fn fair_share(mut capacity: f64, mut demands: Vec<f64>) -> f64 {
     f64::INFINITY
 }
 
+/// The memory of a process. Of a tenant that is far above its quota, the greatest is killed first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Held {
+    pub(super) is_idle: bool,
+    pub(super) bytes: u64,
+}
+
+/// The part of `quota` that each process may use. An idle process does not count: it is still freeing
+/// the memory of its last task when that task's successor starts.
+pub(super) fn available_memory(quota: u64, all: &[Held]) -> impl Iterator<Item = u64> {
+    let counted = |held: &Held| if held.is_idle { 0 } else { held.bytes };
+    let total: u64 = all.iter().map(counted).sum();
+    // Whole mebibytes, so that small changes send no message.
+    all.iter().map(move |own| quota.saturating_sub((total - counted(own)) >> 20 << 20))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_process_whose_task_has_ended_leaves_its_memory_to_the_others() {
+        let all = [(true, 200), (false, 30), (false, 10)];
+        let all = all.map(|(is_idle, mib)| Held { is_idle, bytes: mib << 20 });
+        let available = available_memory(256 << 20, &all).map(|bytes| bytes >> 20);
+        assert_eq!(Vec::from_iter(available), [216, 246, 226]);
+    }
 
     /// The CPUs that tenants with these `(quota, busy threads)` get of two, if the kernel treats
     /// all threads alike.
