@@ -10,6 +10,8 @@ pub(crate) fn run() -> Result<()> {
     ensure!(install::is_root()?, "this soak needs root to create network namespaces");
     let old = released::binary()?;
     println!("upgrading from {}", old.display());
-    command::run(release::ignored_tests("swarm", "upgrade::")?.env("SKEP_OLD_BIN", &old))?;
+    let mut swarm = release::ignored_tests("swarm", "upgrade::")?;
+    // The filter also matches these, which have a soak of their own and must run one at a time.
+    command::run(swarm.args(["--skip", "fleet_upgrade::"]).env("SKEP_OLD_BIN", &old))?;
     command::run(release::ignored_tests("process", "released::")?.env("SKEP_OLD_BIN", &old))
 }
