@@ -13,7 +13,7 @@ pub(crate) fn build() -> Result<PathBuf> {
     if let Some(binary) = chosen()? {
         return Ok(binary);
     }
-    println!("building the release binary (25 to 45 minutes on two cores the first time)");
+    println!("building the release binary (23 to 45 minutes on two cores the first time)");
     let binary = target_dir()?.join("release/skep");
     let map = format!("-Clink-arg=-Wl,-Map={}", link_map(&binary).display());
     run(cargo().args([
