@@ -156,9 +156,15 @@ fn check_held_worker(swarm: &Swarm) -> Result<()> {
     swarm.wait_tasks("m1", "later", 4, |node| node != "w1").map(drop)
 }
 
-/// The device starts its task from the release's cache, and then joins the others.
+/// The device has no compiler, so it serves with the binary that its package has kept. Once it is
+/// online, it fetches the new code and joins the others.
 fn upgrade_offline_device(swarm: &mut Swarm) -> Result<()> {
     ensure!(swarm[DEVICE].stop()? == 0, "the device did not stop cleanly");
+    let releases = swarm[DEVICE].dir().join("releases");
+    fs::create_dir(&releases)?;
+    fs::copy(old_binary()?.with_file_name("skep-edge"), releases.join("skep-0.7.0"))?;
+    let kept = format!("--releases-dir={}", releases.display());
+    swarm[DEVICE].set_args(vec![format!("--node-name={DEVICE}"), kept]);
     swarm[DEVICE].set_binary(edge_binary()?);
     swarm[DEVICE].restart()?;
     let address = SocketAddr::from((swarm[DEVICE].address(), PORT));
