@@ -96,9 +96,9 @@ impl Inner {
             && view.image_named(name).is_some_and(|listed| listed.meta.stack == *stack)
             && Reference::parse(name).is_some_and(|parsed| parsed.host.is_none())
         {
-            let message = format!("another build has replaced image {}", excerpt(&image));
+            let message = format!("image {} is not the last build of its name", excerpt(&image));
             return Err(Error::new(ErrorKind::FailedPrecondition, message)
-                .hint("nothing was deployed; deploy again with --build to replace that build"));
+                .hint("nothing was deployed; another build may have replaced it, so deploy again with --build"));
         }
         let store = self.store.for_stack(view.images_run_by(stack));
         let login = credentials(component.registry_auth.as_ref())?;

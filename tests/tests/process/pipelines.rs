@@ -138,7 +138,7 @@ fn a_token_keeps_its_names_through_a_promotion_a_hotfix_and_a_rival_build() -> R
     let displaced = format!("staging-web:latest@sha256:{}", "1".repeat(64));
     compose(&daemon, &format!("image: '{displaced}'"))?;
     let printed = run(&daemon, &token, "stack deploy -d staging")?.refused()?;
-    ensure!(printed.contains("another build has replaced image"), "{printed}");
+    ensure!(printed.contains("is not the last build of its name"), "{printed}");
     Ok(())
 }
 
