@@ -195,6 +195,22 @@ fn saves_stay_within_their_share_and_outlast_pruning_and_expiry() -> Result<()> 
 }
 
 #[test]
+fn a_restored_version_keeps_the_sites_password() -> Result<()> {
+    let (daemon, at) = start_apart()?;
+    let ann = Guest::join(at, &invite(&daemon, "demo", "")?, "ann")?;
+    ann.save("new")?;
+    shell(&daemon, "skep tenant update --domains ann.demo.test ann")?;
+    shell(&daemon, "skep service update -d --label-add skep.routes=ann.demo.test ann_web")?;
+    let password = json!({ "act": "set", "user": "a", "password": "b" });
+    assert_eq!(ann.post("/api/password", password)?.0, 200);
+    let (starter, _) = ann.versions()?.pop().context("a version")?;
+    assert_eq!(ann.post("/api/sources/versions", json!({ "image": starter }))?.0, 200);
+    ann.serves("starter\n")?;
+    assert_eq!(ann.get("/api/password")?["protected"], json!(["ann.demo.test"]));
+    Ok(())
+}
+
+#[test]
 fn a_resets_confirmation_covers_its_losses() -> Result<()> {
     let (daemon, at) = start_apart()?;
     Guest::join(at, &invite(&daemon, "demo", "")?, "ann")?;
