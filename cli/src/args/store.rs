@@ -108,7 +108,7 @@ pub(crate) enum Store {
     /// Remove stores and their data
     #[command(visible_alias = "remove")]
     Rm {
-        /// Remove a store even if services use it or its home node is down
+        /// Remove a store even if services use it, its home node is down, or its last writes cannot be backed up
         #[arg(short, long)]
         force: bool,
         /// The stores, or the IDs of unclaimed copies

@@ -50,7 +50,8 @@ impl Backups {
 }
 
 fn store(view: &View, known: &Known, name: &StoreName, record: StoreRecord) -> pb::UnsavedData {
-    let is_available = replication::serving_node(view, record).is_some_and(|it| is_ready(view, it));
+    let uploads = |node| is_ready(view, node) && !view.node(node).is_some_and(Node::is_held);
+    let is_available = replication::serving_node(view, record).is_some_and(uploads);
     let damage = known.declared.damaged.get(&record.id).map(|it| format!("it is damaged ({it})"));
     let loss = if is_available { damage } else { Some(UNAVAILABLE.to_owned()) };
     let mut item = item("store", name.display(view), loss);

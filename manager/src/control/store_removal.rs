@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use skep_api::{Error, ErrorKind, excerpt};
 use skep_manager_core::backup::BackupSettings;
 use skep_manager_core::{Removal, StoreName};
 use skep_wire::pb;
@@ -26,15 +27,24 @@ impl BackupService {
     ) -> RpcResult<pb::StoreInfo> {
         let this = self.called(request.extensions(), "RemoveStore").await?;
         let request = request.into_inner();
-        let is_saved = !this.needs_upload(&request) || Box::pin(this.upload(&request.name)).await;
+        let mut warning = None;
+        if this.needs_upload(&request)
+            && let Err(cause) = Box::pin(this.upload(&request.name)).await
+        {
+            let name = excerpt(&request.name);
+            let gap = format!("the backup of store {name} may lack its last writes: {cause}");
+            if !request.force {
+                let hint = format!(
+                    "nothing was removed; correct that, or give up those writes with \
+                     `skep store rm --force {name}`"
+                );
+                return answer(Err(Error::new(ErrorKind::FailedPrecondition, gap).hint(hint)));
+            }
+            warning = Some(gap);
+        }
         let stores = StoreService { control: this.control, jobs: this.jobs };
         answer(stores.remove(request).await.map(|mut info| {
-            if !is_saved {
-                let name = &info.name;
-                info.warnings.push(format!(
-                    "the backup of store {name} may lack its last writes, which could not be uploaded"
-                ));
-            }
+            info.warnings.extend(warning);
             info
         }))
     }
@@ -51,28 +61,27 @@ impl BackupService {
             && StoreName::resolve(&view, &request.name).is_ok_and(is_removable)
     }
 
-    /// Returns whether the target has all writes of the store.
-    async fn upload(&self, store: &str) -> bool {
+    /// Succeeds once the target has all writes of the store. Otherwise it returns the cause.
+    async fn upload(&self, store: &str) -> Result<(), String> {
         let mut request = pb::SaveDataRequest::default();
         request.stores.push(store.to_owned());
         let began = Instant::now();
         loop {
-            let limit = match self.save(request.clone()).await {
-                Ok(progress) => {
+            let (limit, cause) = match self.save(request.clone()).await {
+                Ok(mut progress) => {
                     request.requested_ns = progress.requested_ns;
-                    match progress.pending.first() {
-                        None => return true,
-                        Some(item) if item.is_lost => LOST_TIME_MAX,
-                        Some(item) if item.error.is_empty() && progress.error.is_empty() => {
-                            UPLOAD_TIME_MAX
-                        }
-                        Some(_) => FAILING_TIME_MAX,
+                    match progress.pending.pop() {
+                        None => return Ok(()),
+                        Some(item) if item.is_lost => (LOST_TIME_MAX, item.error),
+                        Some(item) if !item.error.is_empty() => (FAILING_TIME_MAX, item.error),
+                        Some(_) if !progress.error.is_empty() => (FAILING_TIME_MAX, progress.error),
+                        Some(_) => (UPLOAD_TIME_MAX, "their upload has not finished".to_owned()),
                     }
                 }
-                Err(_) => FAILING_TIME_MAX,
+                Err(error) => (FAILING_TIME_MAX, error.message),
             };
             if began.elapsed() >= limit {
-                return false;
+                return Err(cause);
             }
             sleep(POLL_PERIOD).await;
         }

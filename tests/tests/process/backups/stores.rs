@@ -140,6 +140,34 @@ fn a_restore_has_the_writes_that_waited_for_their_upload() -> Result<()> {
 }
 
 #[test]
+fn a_store_whose_last_writes_cannot_be_uploaded_is_removed_only_by_force() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    let vault = Vault::new(&daemon)?;
+    skep(&daemon, &vault.enable())?.ok()?;
+    let stores = ["a/kept", "a/forced"];
+    for store in stores {
+        skep(&daemon, &format!("store create {store}"))?.ok()?;
+    }
+    skep(&daemon, "backup now")?.ok()?;
+    fs::rename(vault.path("target"), vault.path("unmounted"))?;
+    for store in stores {
+        skep(&daemon, &format!("store set {store} n plum"))?.ok()?;
+    }
+    refused(&daemon, "store rm a/kept", "skep store rm --force a/kept")?;
+    assert_eq!(skep(&daemon, "store get a/kept n")?.ok()?.trim(), "plum");
+    let forced = skep(&daemon, "store rm --force a/forced")?;
+    ensure!(forced.code == 0 && forced.stderr.contains("may lack its last writes"), "{forced:?}");
+
+    fs::rename(vault.path("unmounted"), vault.path("target"))?;
+    skep(&daemon, "backup now")?.ok()?;
+    skep(&daemon, "store rm a/kept")?.ok()?;
+    assert_eq!(skep(&daemon, "store ls -q")?.ok()?, "");
+    skep(&daemon, &format!("restore store a/kept --force {}", vault.key()))?.ok()?;
+    assert_eq!(skep(&daemon, "store get a/kept n")?.ok()?.trim(), "plum");
+    Ok(())
+}
+
+#[test]
 fn backup_now_waits_for_the_writes_that_were_made_during_an_upload() -> Result<()> {
     let mut old = Daemon::start_swarm()?;
     let vault = Vault::new(&old)?;
