@@ -216,6 +216,15 @@ impl Daemon {
         self.load_uncompiled(name, tag)
     }
 
+    /// The digests of an image and of its component.
+    pub fn digests(&self, image: &str) -> Result<[String; 2]> {
+        let found =
+            crate::http::get_unix(&self.socket(), &format!("/images/{image}/json"))?.json()?;
+        let text = |pointer| found.pointer(pointer)?.as_str().map(str::to_owned);
+        let digests = text("/Id").zip(text("/RootFS/Layers/0"));
+        Ok(digests.with_context(|| found.to_string())?.into())
+    }
+
     /// Under `cargo xtask test`, saves an ordinary node from compiling a guest.
     pub(crate) fn share_code(&self, name: &str) -> Result<()> {
         // Outside a test run, the tests' binary may not be built.

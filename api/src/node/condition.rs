@@ -90,11 +90,18 @@ impl fmt::Display for NodeCondition {
     }
 }
 
+impl crate::NodeDescription {
+    /// Whether it is of a release whose calls the managers refuse.
+    pub fn has_earlier_protocol(&self) -> bool {
+        // Those are the levels up to release 0.7.0. Level 0 has not described itself yet.
+        (1..=10).contains(&self.level)
+    }
+}
+
 impl Node {
     /// Whether it last described itself as a release whose calls the managers refuse.
     pub fn has_earlier_protocol(&self) -> bool {
-        // Those are the levels up to release 0.7.0. Level 0 has not described itself yet.
-        (1..=10).contains(&self.description.level)
+        self.description.has_earlier_protocol()
     }
 
     /// Whether it has an earlier protocol, and is not known to be down. The managers then leave its

@@ -306,6 +306,10 @@ impl Inner {
             .description
             .ok_or_else(|| Error::invalid("SessionRequest.description is missing"))?;
         let mut description = NodeDescription::try_from(description)?;
+        // Such a node gets code without a task, so no other may pass for one.
+        if description.has_earlier_protocol() {
+            return Err(Error::invalid("the node's feature level is that of an earlier protocol"));
+        }
         if self.group.reader().view().node(node).is_none() {
             return Err(absent(&self.group, node));
         }

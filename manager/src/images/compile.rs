@@ -2,12 +2,12 @@
 
 use futures_util::{StreamExt, stream};
 use prost::Message;
-use skep_api::{Caller, Error, ErrorKind, Id, Node, NodeRole, Result};
+use skep_api::{Caller, Digest, Error, ErrorKind, Id, Node, NodeRole, Result, SecretBytes};
 use skep_manager_core::View;
 use skep_wire::pb::transfers_client::TransfersClient;
 use skep_wire::{from_status, pb};
 
-use super::{Blobs, digest, pieces};
+use super::{Blobs, digest, fetch_unnamed, pieces};
 use crate::control::CompiledImage;
 use crate::response::Messages;
 
@@ -40,26 +40,74 @@ impl Blobs {
         let image = digest(&request.image)?;
         let view = self.group.reader().view();
         let node = requester(caller, &request.node_id)?;
-        let shell = view.shell_with(image).map(|shell| (format!("{}@{image}", shell.name), None));
-        let used =
-            view.component_on(node, image).map(|it| (it.image.clone(), it.registry_auth.as_ref()));
-        // Requests must not reveal which images exist.
-        let (name, login) = shell.or(used).ok_or_else(|| Error::no_such_image(image))?;
-        let auth = self.store.bound_login(&name, login);
-        for blob in self.store.all_blobs_of(&image) {
-            // If this fails, the image may still be at its registry.
-            self.repair(image, blob).await;
-        }
-        self.pull_for(node, image).await?;
         // An image with one component needs no name for it.
         let part = (!request.blob.is_empty()).then(|| digest(&request.blob)).transpose()?;
-        let made = self.images.compile_part(&name, part, auth, &request.engine).await;
-        match made {
+        let is_earlier = view.node(node).is_some_and(Node::has_earlier_protocol);
+        let (name, auth, is_assigned) =
+            match (Box::pin(self.assigned(&view, node, image)).await, part) {
+                (Ok((name, auth)), _) => (name, auth, true),
+                (Err(error), Some(part)) if is_earlier && error.kind == ErrorKind::NotFound => {
+                    Box::pin(self.cached(&view, image, part)).await?;
+                    (image.to_string(), None, false)
+                }
+                (Err(error), _) => return Err(error),
+            };
+        let code = match self.images.compile_part(&name, part, auth, &request.engine).await {
             Ok(compiled) => Ok(Code::Local(compiled)),
             Err(error) if concerns_this_manager(&error) && request.node_id.is_empty() => {
                 self.ask_others(&view, node, request, error).await.map(Code::Relayed)
             }
             Err(error) => Err(error),
+        };
+        // Only `NotFound` makes the node skip a cached image that it does not run.
+        code.map_err(|error| match is_assigned {
+            true => error,
+            false => Error { kind: ErrorKind::NotFound, ..error },
+        })
+    }
+
+    /// Fetches the shell or an image of the node's tasks. Returns its name and its registry login.
+    async fn assigned<'a>(
+        &self,
+        view: &'a View,
+        node: Id<Node>,
+        image: Digest,
+    ) -> Result<(String, Option<&'a SecretBytes>)> {
+        let shell = view.shell_with(image).map(|shell| (format!("{}@{image}", shell.name), None));
+        let used =
+            view.component_on(node, image).map(|it| (it.image.clone(), it.registry_auth.as_ref()));
+        // Requests must not reveal which images exist.
+        let (name, login) = shell.or(used).ok_or_else(|| Error::no_such_image(image))?;
+        self.repair_all(image).await;
+        self.pull_for(node, image).await?;
+        let auth = self.store.bound_login(&name, login);
+        Ok((name, auth))
+    }
+
+    /// Fetches an image that a node of an earlier protocol has in its cache.
+    ///
+    /// Such a node cannot learn that its tasks have ended, and upgrades only with their code. It
+    /// must name `part`, which it knows from the manifest of an image that it has had.
+    async fn cached(&self, view: &View, image: Digest, part: Digest) -> Result<()> {
+        self.repair_all(image).await;
+        if !self.store.holds(&image)
+            && !Box::pin(fetch_unnamed(&self.group, &self.store, image)).await
+            && let Some((service, component)) = view.any_use_of(image)
+            && let Err(error) =
+                Box::pin(self.pull_as(view, view.tenant_of_service(service.id), component)).await
+        {
+            tracing::warn!(%image, %error, "cannot pull an image for a node's upgrade");
+        }
+        match self.store.components(&image).contains(&part) {
+            true => Ok(()),
+            false => Err(Error::no_such_image(image)),
+        }
+    }
+
+    async fn repair_all(&self, image: Digest) {
+        for blob in self.store.all_blobs_of(&image) {
+            // If this fails, the image may still be at its registry.
+            self.repair(image, blob).await;
         }
     }
 

@@ -104,8 +104,12 @@ impl Transfers {
         if pull && !store.holds(&image) {
             self.blobs.pull_for(peer.node, image).await?;
         }
-        let mut bases = base_images.iter().take(BASES_MAX);
-        let base = bases.find_map(|base| store.counterpart(image, blob, digest(base).ok()?));
+        // A delta names its base's component, for which a node of an earlier protocol gets the code.
+        let view = group.reader().view();
+        let is_earlier = view.node(peer.node).is_some_and(Node::has_earlier_protocol);
+        let bases = base_images.iter().take(BASES_MAX).filter_map(|base| digest(base).ok());
+        let mut bases = bases.filter(|base| !is_earlier || may_have(&view, caller, *base));
+        let base = bases.find_map(|base| store.counterpart(image, blob, base));
         if request.engine.is_empty() {
             self.blobs.locate(caller, &request).await?;
             return self.outbox.offer_blob(blob, base).await;

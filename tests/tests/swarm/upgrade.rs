@@ -7,13 +7,20 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, RootCertStore};
+use skep_api::Digest;
+use skep_fleet::Connection;
 use skep_tests::load::Load;
 use skep_tests::swarm::{CLIENT, Swarm, wait_refusal};
 use skep_tests::{LIMIT, Remote, Setup, binary, edge_binary, http, wait_for};
+use skep_wire::pb;
 
 use crate::addresses::skep;
 use crate::routes::{Endpoint, PASSWORDS, get};
@@ -54,6 +61,7 @@ fn a_released_swarm_is_upgraded_by_the_changelogs_steps_under_load() -> Result<(
     let joined = swarm.join("late", "worker", "m1")?;
     ensure!(joined.code != 0 && joined.stderr.contains("0.7.0 or earlier"), "{joined:?}");
     check_held_worker(&swarm)?;
+    check_transfers(&swarm)?;
     ensure!(task(&swarm, "w1")? == before["w1"], "the held worker's task has stopped");
 
     written.extend(under_load(&mut swarm, "w1", |swarm| reload(swarm, "w1"))?);
@@ -68,7 +76,8 @@ fn a_released_swarm_is_upgraded_by_the_changelogs_steps_under_load() -> Result<(
     Ok(())
 }
 
-/// Three managers, a worker, and a device that is offline. Each runs a task of `web`.
+/// Three managers, a worker, and a device that is offline. Each runs a task of `web`. The device also
+/// runs a service that has been removed since, and an image that an update has replaced.
 fn released_swarm(installed: &Path) -> Result<Swarm> {
     let old = old_binary()?;
     let setup = |binary| Setup { binary: Some(binary), ..Setup::default() };
@@ -82,8 +91,15 @@ fn released_swarm(installed: &Path) -> Result<Swarm> {
     let port = format!("--publish=mode=host,published={PORT},target=80");
     skep(&swarm, "m1", &format!("service create --name=web --mode=global {port} web:1"))?;
     swarm.wait_http(DEVICE, PORT)?;
+    for (name, guest) in [("removed", "todo-web"), ("updated", "rt-http")] {
+        swarm.load(guest, &format!("{name}:1"))?;
+        let place = format!("--constraint=node.hostname=={DEVICE}");
+        skep(&swarm, "m1", &format!("service create --name={name} {place} {name}:1"))?;
+    }
     swarm.network().unplug(DEVICE)?;
     swarm.wait_seen("m1", DEVICE, "down", |seen| seen.state == "down")?;
+    skep(&swarm, "m1", "service rm removed")?;
+    skep(&swarm, "m1", "service update --detach --image=web:1 updated")?;
     Ok(swarm)
 }
 
@@ -156,6 +172,44 @@ fn check_held_worker(swarm: &Swarm) -> Result<()> {
     swarm.wait_tasks("m1", "later", 4, |node| node != "w1").map(drop)
 }
 
+/// The held worker gets nothing of another node's image for its digest alone.
+fn check_transfers(swarm: &Swarm) -> Result<()> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(swarm["w1"].data().join("certs/roots.pem"))?)?;
+    let file = swarm["w1"].data().join("certs/node.pem");
+    let chain = CertificateDer::pem_file_iter(&file)?.collect::<Result<_, _>>()?;
+    let tls = ClientConfig::builder_with_provider(skep_tls::provider().into())
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots)
+        .with_client_auth_cert(chain, PrivateKeyDer::from_pem_file(&file)?)?;
+    let (tls, manager) = (Arc::new(tls), swarm["m1"].manager_addr().parse()?);
+    let open = |request: pb::OpenTransferRequest| {
+        swarm.network().inside("w1", || {
+            tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+                let connection = Connection::open(manager, tls.clone()).await?;
+                connection.call::<pb::TransferPayload>("Transfers/Open", &request).await
+            })
+        })
+    };
+    let digests = |image| -> Result<[Vec<u8>; 2]> {
+        let [image, component] = swarm["m1"].digests(image)?.map(|it| it.parse::<Digest>());
+        Ok([image?.0.to_vec(), component?.0.to_vec()])
+    };
+    let ([own, component], [other, _]) = (digests("web:1")?, digests("removed:1")?);
+    let engine = skep(swarm, "m1", "daemon --print-engine")?.trim().to_owned();
+    for (blob, engine) in [(component.clone(), engine), (other.clone(), String::new())] {
+        let request =
+            pb::OpenTransferRequest { image: other.clone(), blob, engine, ..Default::default() };
+        let refusal = open(request).err().context("the transfer was opened")?.to_string();
+        ensure!(refusal.replace("%20", " ").contains("No such image"), "{refusal}");
+    }
+    let (image, blob, base_images) = (own, component, vec![other]);
+    let delta = pb::OpenTransferRequest { image, blob, base_images, ..Default::default() };
+    let payload = wait_for("the payload", || open(delta.clone()), |it| !it.pending)?;
+    ensure!(payload.base.is_none(), "{payload:?}");
+    Ok(())
+}
+
 /// The device has no compiler, so it serves with the binary that its package has kept. Once it is
 /// online, it fetches the new code and joins the others.
 fn upgrade_offline_device(swarm: &mut Swarm) -> Result<()> {
@@ -175,7 +229,8 @@ fn upgrade_offline_device(swarm: &mut Swarm) -> Result<()> {
     };
     wait_for("the cached task", page, |page| page.contains("Hello from"))?;
     swarm.network().plug(DEVICE)?;
-    swarm.wait_seen("m1", DEVICE, "ready", |seen| seen.state == "ready").map(drop)
+    swarm.wait_seen("m1", DEVICE, "ready", |seen| seen.state == "ready")?;
+    swarm.wait_tasks("m1", "updated", 1, |node| node == DEVICE).map(drop)
 }
 
 #[test]

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use skep_api::{
     ComponentSpec, Digest, Error, ErrorKind, Id, IdGen, Image, ImageInfo, Node, NodeState, Quota,
-    Reference, Result, STACK_IMAGE_LABEL, Service, Tenant, Time, Tombstone, Tombstones, excerpt,
+    Reference, Result, STACK_IMAGE_LABEL, Service, ServiceSpec, Tenant, Time, Tombstone,
+    Tombstones, excerpt,
 };
 
 use crate::state::{Change, Object, View};
@@ -75,6 +76,14 @@ impl View {
     /// The component of a node's tasks that is of this image.
     pub fn component_on(&self, node: Id<Node>, image: Digest) -> Option<&ComponentSpec> {
         self.users_on(node, image).next().map(|(_, component)| component)
+    }
+
+    /// A service that runs or has run this image, and the component of that version.
+    pub fn any_use_of(&self, image: Digest) -> Option<(&Service, &ComponentSpec)> {
+        self.services().find_map(|service| {
+            let mut components = spec_history(service).map(|spec| &spec.task.component);
+            Some((service, components.find(|it| pinned_digest(&it.image) == Some(image))?))
+        })
     }
 
     /// Whether a node runs the image for anyone except `owner`. `None` stands for the administrators.
@@ -247,11 +256,15 @@ pub fn pinned_digest(reference: &str) -> Option<Digest> {
 
 /// The distinct images of a service, most recent first.
 pub(crate) fn image_history(service: &Service) -> Vec<Digest> {
-    let earlier = service.history.iter().rev().map(|revision| &revision.spec);
-    let specs = [&service.spec].into_iter().chain(&service.previous).chain(earlier);
     let mut seen = BTreeSet::new();
-    let images = specs.filter_map(|spec| pinned_digest(&spec.task.component.image));
+    let images = spec_history(service).filter_map(|spec| pinned_digest(&spec.task.component.image));
     images.filter(|image| seen.insert(*image)).collect()
+}
+
+/// The specs that a service has or remembers, newest first.
+fn spec_history(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
+    let earlier = service.history.iter().rev().map(|revision| &revision.spec);
+    [&service.spec].into_iter().chain(&service.previous).chain(earlier).map(|spec| &**spec)
 }
 
 /// The images of a service's live versions, which its history may no longer list.
@@ -310,6 +323,17 @@ mod tests {
         for name in ["web", "shopping", "shop-eu", "shop-eu-web", "shop-us/web", "shop:5000/web"] {
             assert!(swarm.view().image_stack(&shop, name).is_err(), "{name}");
         }
+    }
+
+    #[test]
+    fn a_service_is_found_by_the_images_of_its_earlier_versions() {
+        let [first, second, third] = [1, 2, 3].map(|byte| Digest([byte; 32]));
+        let swarm =
+            cluster(&format!("svc web image=web@{first}\nrun\nupdate web image=web@{second}\nrun"));
+        let view = swarm.view();
+        let found = |image| view.any_use_of(image).map(|(_, component)| component.image.clone());
+        let expected = [Some(format!("web@{first}")), Some(format!("web@{second}")), None];
+        assert_eq!([first, second, third].map(found), expected);
     }
 
     fn info(digest: u8) -> ImageInfo {

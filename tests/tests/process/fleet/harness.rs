@@ -8,10 +8,11 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 use skep_fleet::{Agent, Connection, Received};
-use skep_tests::{Daemon, Setup, free_port, wait_for};
+use skep_tests::{Daemon, LIMIT, Setup, free_port, wait_for};
 use skep_wire::pb;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 /// The first agents decode all that they receive.
 const DECODING_AGENTS: usize = 2;
@@ -22,6 +23,8 @@ pub(super) struct Fleet {
     pub(super) addresses: Vec<SocketAddr>,
     /// Each agent's node ID and state.
     pub(super) agents: Vec<(String, watch::Receiver<Received>)>,
+    /// Each agent's identity.
+    identities: Vec<Arc<ClientConfig>>,
     /// The mesh port that all agents announce. It never responds.
     mesh: (UdpSocket, TcpListener),
 }
@@ -35,6 +38,7 @@ impl Fleet {
             managers: Vec::new(),
             addresses: Vec::new(),
             agents: Vec::new(),
+            identities: Vec::new(),
             mesh: (UdpSocket::bind(mesh)?, TcpListener::bind(mesh)?),
         };
         for number in 1..=managers {
@@ -99,9 +103,20 @@ impl Fleet {
                 received: watch::Sender::default(),
             };
             self.agents.push((issued.node_id, agent.received.subscribe()));
+            self.identities.push(agent.tls.clone());
             agent.spawn(&self.runtime, self.addresses.clone());
         }
         self.wait_all("a session", |agent| agent.manager.is_some())
+    }
+
+    /// The error of a call that the first agent makes.
+    pub(super) fn refusal(&self, method: &str, request: &impl prost::Message) -> Result<String> {
+        self.runtime.block_on(async {
+            let connection =
+                Connection::open(self.addresses[0], self.identities[0].clone()).await?;
+            let response = timeout(LIMIT, connection.call::<()>(method, request)).await?;
+            Ok(response.err().context("the call succeeded")?.to_string().replace("%20", " "))
+        })
     }
 
     /// Creates the published service `web`, and waits until agents know all its tasks.
@@ -142,7 +157,7 @@ impl Fleet {
         Ok(format!("join --token {token} {}", self.addresses[0]))
     }
 
-    fn registration(&self, node: &str) -> Result<pb::SessionRequest> {
+    pub(super) fn registration(&self, node: &str) -> Result<pb::SessionRequest> {
         let description = pb::NodeDescription {
             hostname: node.to_owned(),
             os: "linux".to_owned(),

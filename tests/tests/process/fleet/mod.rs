@@ -3,8 +3,10 @@
 mod bench;
 mod harness;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
+use skep_api::Digest;
 use skep_tests::wait_for;
+use skep_wire::pb;
 
 use self::harness::Fleet;
 
@@ -54,5 +56,27 @@ fn a_silent_node_is_judged_by_its_own_heartbeat_period() -> Result<()> {
     server.freeze()?;
     wait("server", "down")?;
     assert_eq!(state("device")?, "ready");
+    Ok(())
+}
+
+#[test]
+fn a_node_gets_no_code_without_a_task_and_cannot_pass_for_an_earlier_release() -> Result<()> {
+    let mut fleet = Fleet::start(1, "5m")?;
+    fleet.add(1)?;
+    let mut registration = fleet.registration(&fleet.agents[0].0)?;
+    registration.description.as_mut().context("a description")?.level = 10;
+    let refusal = fleet.refusal("Dispatcher/Session", &registration)?;
+    assert!(refusal.contains("of an earlier protocol"), "{refusal}");
+
+    fleet.managers[0].load("hello-http", "web:1")?;
+    let [image, blob] = fleet.managers[0].digests("web:1")?.map(|it| it.parse::<Digest>());
+    let code = pb::OpenTransferRequest {
+        image: image?.0.to_vec(),
+        blob: blob?.0.to_vec(),
+        engine: fleet.skep("daemon --print-engine")?,
+        ..Default::default()
+    };
+    let refusal = fleet.refusal("Transfers/Open", &code)?;
+    assert!(refusal.contains("No such image"), "{refusal}");
     Ok(())
 }
