@@ -120,6 +120,13 @@ async fn requests_go_out_through_the_tasks_network() {
     let (_bench, client) = start(Stage { network, ..stage() }).await;
     assert_eq!(get(&client, "/get/web/served").await.1, "200: 1");
     assert!(get(&client, "/get/nobody/").await.1.starts_with("error: "));
+
+    // The node vouches for the forwarding headers of one hop only.
+    let (mut head, body) = post("/forward", Vec::new()).into_parts();
+    skep_runtime::Forwarded::set(&mut head, ([192, 0, 2, 7], 1).into(), "http");
+    let response = send(&client, Request::from_parts(head, body)).await.unwrap();
+    let headers = text(response).await.unwrap();
+    assert!(headers.contains("x-forwarded-for") && !headers.contains("192.0.2.7"), "{headers}");
 }
 
 #[tokio::test]

@@ -50,6 +50,8 @@ impl Invocation {
         let is_https = super::headers::is_https(request.headers());
         // Only the response tells the client what the guest made of its request.
         let (mut request, _processed) = p3::Request::from_http(hooks, request);
+        // They hold what the node trusts about this hop, and would follow a forwarded request.
+        request.extensions.clear();
         // An HTTP/1.1 request line has neither, and SDKs build the URL from them.
         request.scheme = Some(if is_https { Scheme::HTTPS } else { Scheme::HTTP });
         request.authority = request.authority.or(host);
@@ -75,8 +77,10 @@ impl Invocation {
         let (taking, taken) = oneshot::channel::<()>();
         match handle.finish_call_concurrent(store, call).await?.0 {
             Ok(response) => {
-                let response =
+                let mut response =
                     store.with(|mut store| store.state_mut().table().delete(response))?;
+                // A forwarded response has those of the call that returned it.
+                response.extensions.clear();
                 let (sending, sent) = oneshot::channel();
                 let sent = transmission(sent, delivery);
                 let response = store.with(|store| Response::into_http(response, store, sent))?;

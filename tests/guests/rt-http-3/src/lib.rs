@@ -4,7 +4,7 @@
 //! - `/served`: how many requests this instance has had; `/last`: the same, and it accepts no more;
 //! - `/get/AUTHORITY/PATH`: another server's response; `/later/AUTHORITY/PATH`: the same, once the
 //!   request's body has ended; `/trace`: the `traceparent`;
-//! - `/file/PATH`: a file's content;
+//! - `/forward`: passes the request to `web`; `/file/PATH`: a file's content;
 //! - `/hold`: how many such requests this instance has open. The response ends with the request's body;
 //! - `/unmodified`: status 304 with the request's headers; `/audited`: an error, and later a log line;
 //! - `/sent`, `/quiet`: logs whether its response was transmitted. The second never ends its body;
@@ -45,6 +45,7 @@ impl wasip3::exports::http::handler::Guest for Acts {
                 answer(served.to_string().into_bytes())
             }
             "/headers" => answer(headers(&request).into_bytes()),
+            "/forward" => return forward(request).await,
             "/echo" => echo(request),
             "/sent" | "/quiet" => report_transmission(path == "/quiet"),
             "/hold" => hold(request),
@@ -185,6 +186,13 @@ fn receive(path: String, request: Request) -> Response {
         input.collect().await;
         println!("{path}: {}", if end.await.is_ok() { "complete" } else { "broken" });
     })
+}
+
+/// Sends the request itself on to `http://web/headers`.
+async fn forward(request: Request) -> Result<Response, ErrorCode> {
+    request.set_authority(Some("web")).expect("an authority");
+    request.set_path_with_query(Some("/headers")).expect("a path");
+    client::send(request).await
 }
 
 async fn upload(rest: &str) {
