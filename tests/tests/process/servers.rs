@@ -116,21 +116,30 @@ fn check_websockets(server: &Server<'_>) -> Result<()> {
     server.logged("closed with 1006", closed + WEBSOCKETS).map(drop)
 }
 
-/// A client that sends without pause does not keep others waiting. It gets a service of its own,
-/// because the millions of frames that it leaves in the sockets' buffers can take minutes to read.
+/// Clients that send without pause do not keep others waiting. They get a service of their own,
+/// because the millions of frames that they leave in the sockets' buffers can take minutes to read.
 fn check_flood(daemon: &Daemon) -> Result<()> {
     let server = Server { daemon, name: "flooded", port: free_port()? };
     let options = format!("-p {}:80 --update-monitor 1ms --stop-grace-period 0s", server.port);
     shell(daemon, &format!("skep service create --name flooded {options} app:1"))?;
-    let stream = server.connect()?;
-    let (sender, mut flood) = (stream.try_clone()?, WebSocket::open(stream, "app", "/chat")?);
-    // With a backlog, the server finds no gap even if this thread is descheduled.
-    (0..100_000).try_for_each(|_| flood.send(PONG, b""))?;
+    let (mut senders, mut floods) = (Vec::new(), Vec::new());
+    for _ in 0..3 {
+        let stream = server.connect()?;
+        senders.push(stream.try_clone()?);
+        floods.push(WebSocket::open(stream, "app", "/chat")?);
+    }
+    for flood in &mut floods {
+        // With a backlog, the server finds no gap even if this thread is descheduled.
+        (0..100_000).try_for_each(|_| flood.send(PONG, b""))?;
+    }
     thread::scope(|scope| {
-        let flood = scope.spawn(move || while flood.send(PONG, b"").is_ok() {});
+        let floods = Vec::from_iter(
+            floods.iter_mut().map(|it| scope.spawn(move || while it.send(PONG, b"").is_ok() {})),
+        );
         let counts = [(); 3].map(|()| server.get("/count"));
-        ensure!(!flood.is_finished(), "the server closed the WebSocket");
-        sender.shutdown(Shutdown::Write)?;
+        let is_closed = floods.iter().any(|flood| flood.is_finished());
+        senders.iter().try_for_each(|sender| sender.shutdown(Shutdown::Write))?;
+        ensure!(!is_closed, "the server closed a WebSocket");
         assert_eq!(counts.into_iter().collect::<Result<Vec<_>>>()?, ["1", "2", "3"]);
         Ok(())
     })?;

@@ -77,10 +77,8 @@ impl Invocation {
         let (taking, taken) = oneshot::channel::<()>();
         match handle.finish_call_concurrent(store, call).await?.0 {
             Ok(response) => {
-                let mut response =
+                let response =
                     store.with(|mut store| store.state_mut().table().delete(response))?;
-                // A forwarded response has those of the call that returned it.
-                response.extensions.clear();
                 let (sending, sent) = oneshot::channel();
                 let sent = transmission(sent, delivery);
                 let response = store.with(|store| Response::into_http(response, store, sent))?;
