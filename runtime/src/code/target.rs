@@ -270,8 +270,8 @@ mod tests {
     fn only_workers_of_the_same_patch_release_are_served() {
         for machine in compiler_architectures() {
             let find = |version| Target::of_engine(&format!("wasmtime-{version}-3-{machine}"));
-            assert!(find("51.0.2").is_some());
-            assert_eq!([find("48.0.12"), find("51.0.3")], [None, None]);
+            assert!(find(wasmtime_environ::VERSION).is_some());
+            assert_eq!([find("48.0.12"), find("52.0.99")], [None, None]);
         }
     }
 }

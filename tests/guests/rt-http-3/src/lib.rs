@@ -40,10 +40,7 @@ impl wasip3::exports::http::handler::Guest for Acts {
         let path = request.get_path_with_query().unwrap_or_default();
         Ok(match path.as_str() {
             "/served" => answer(served.to_string().into_bytes()),
-            "/last" => {
-                backpressure_inc();
-                answer(served.to_string().into_bytes())
-            }
+            "/last" => last(served),
             "/headers" => answer(headers(&request).into_bytes()),
             "/forward" => return forward(request).await,
             "/echo" => echo(request),
@@ -186,6 +183,11 @@ fn receive(path: String, request: Request) -> Response {
         input.collect().await;
         println!("{path}: {}", if end.await.is_ok() { "complete" } else { "broken" });
     })
+}
+
+fn last(served: u32) -> Response {
+    backpressure_inc();
+    answer(served.to_string().into_bytes())
 }
 
 /// Sends the request itself on to `http://web/headers`.
