@@ -40,12 +40,14 @@ impl Publisher {
     /// they first run the shell script `on-trial` in this directory, if there is one.
     pub fn publish(&self, version: &str) -> Result<String> {
         let hook = self.path("on-trial");
+        // Like a real binary, it does not fit into the few blocks that a daemon frees on a full disk.
+        let padding = "#".repeat(256 << 10);
         let script = |real: PathBuf| {
             let (real, hook) = (real.display(), hook.display());
             format!(
                 "#!/bin/sh\n[ \"$1\" != --version ] || exec echo skep {version}\n\
                  case $SKEP_RELEASE in *'\"pid\":'$$,*timeout_secs*) [ ! -e {hook} ] || . {hook} ;; esac\n\
-                 exec {real} \"$@\"\n"
+                 exec {real} \"$@\"\n{padding}\n"
             )
         };
         self.publish_binaries(

@@ -281,8 +281,9 @@ fn dockers_own_client_tags_saves_loads_and_clears_images() -> Result<()> {
     let pruned = docker(&daemon, &["image", "prune", "-a", "-f"])?;
     ensure!(pruned.contains("Total reclaimed space: 0B"), "a service runs it: {pruned}");
     docker(&daemon, &["service", "rm", "front"])?;
-    let pruned = daemon.skep(&["system", "prune", "-a", "-f"])?.ok()?;
-    ensure!(pruned.contains("untagged: localhost:5000/again:2"), "{pruned}");
+    // The task keeps its image until it has ended.
+    let prune = || daemon.skep(&["system", "prune", "-a", "-f"])?.ok();
+    wait_for("the prune", prune, |pruned| pruned.contains("untagged: localhost:5000/again:2"))?;
     assert_eq!(docker(&daemon, &["images", "-q"])?, "");
     Ok(())
 }

@@ -159,7 +159,7 @@ fn a_node_that_is_restarted_keeps_its_tasks() -> Result<()> {
 }
 
 /// Requests a route from the worker over HTTPS, and trusts any certificate.
-fn https(swarm: &Swarm, host: &str) -> Result<String> {
+pub(crate) fn https(swarm: &Swarm, host: &str) -> Result<String> {
     let launcher = swarm.network().launcher(CLIENT);
     let mut curl = Command::new(&launcher[0]);
     curl.args(&launcher[1..]).args(["curl", "-fsSk", "-m", "20", "--noproxy", "*", "--resolve"]);

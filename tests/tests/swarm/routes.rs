@@ -252,6 +252,7 @@ fn every_node_serves_routes_alike_and_an_update_fails_no_request() -> Result<()>
         "hello:1",
     ];
     manager.skep(&create)?.ok()?;
+    wait_for("the certificate", || crate::offline::https(&swarm, "edge.test"), |_| true)?;
     for node in NODES {
         swarm[node].stop()?;
     }
