@@ -6,7 +6,7 @@ import { createServer } from "node:http";
 import { skep, until } from "../harness.mjs";
 import { alert, browser, button, code, hostAt, join, reset, save, seat, shows, state, updated } from "./steps.mjs";
 
-const { API_PORT, LEADER, LINK } = process.env;
+const { API_PORT, LEADER, LINK, VOTER } = process.env;
 let requests = 0;
 const api = createServer((_, response) => response.end(`Answer ${++requests}`)).listen(Number(API_PORT), "127.0.0.1");
 const ann = await join(LINK, "ann");
@@ -20,9 +20,12 @@ const tasks = () => skep("stack ps -q --filter desired-state=running ann");
 const before = tasks();
 
 console.log("the app keeps serving, and the editor keeps its draft and saves it without a new sign-in");
+// A new leader would end the notice at once, so the election waits until it has been seen.
+process.kill(Number(VOTER), "SIGSTOP");
 process.kill(Number(LEADER), "SIGKILL");
 assert.equal(await read("ann", "/"), "Before");
 await Promise.all([state(ann, "reconnecting"), alert(ann, "Last confirmed at").waitFor()]);
+process.kill(Number(VOTER), "SIGCONT");
 await state(ann, "unsaved");
 assert.equal(await code(ann).inputValue(), "During");
 assert.equal(tasks(), before);

@@ -104,5 +104,6 @@ fn a_class_goes_on_during_a_change_of_leader_in_a_browser() -> Result<()> {
     );
     let mut browser = browser(&second, "class/leader.mjs")?;
     browser.env("LINK", shell(&second, &script)?.trim()).env("API_PORT", api.to_string());
+    browser.env("VOTER", third.pid()?.to_string());
     second.run_within(browser.env("LEADER", first.pid()?.to_string()), LIMIT)?.ok().map(drop)
 }
