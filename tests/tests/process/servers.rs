@@ -162,6 +162,13 @@ fn check_stop(server: &Server<'_>) -> Result<()> {
     Ok(())
 }
 
+/// A job that always has its next step ready leaves room for the request that ends it.
+fn check_job(server: &Server<'_>) -> Result<()> {
+    assert_eq!(server.get("/begin-job")?, "begun");
+    assert_eq!(server.get("/end-job")?, "ended");
+    Ok(())
+}
+
 fn check_stall(server: &Server<'_>) -> Result<()> {
     assert_eq!(server.get("/count")?, "1");
     let _socket = server.chat()?;
@@ -191,6 +198,7 @@ fn check_server(language: &str, app: &str, command: &str) -> Result<(Daemon, u16
     let server = Server::create(&daemon, app, options)?;
     check_one_memory(&server).context("one memory")?;
     check_websockets(&server).context("WebSockets")?;
+    check_job(&server).context("a job")?;
     check_flood(&daemon).context("a flood")?;
     check_stop(&server).context("a stop")?;
     check_stall(&server).context("a stall")?;

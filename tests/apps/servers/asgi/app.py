@@ -7,6 +7,7 @@ from typing import Any
 
 count = 0
 clients = set()
+jobs = []
 
 
 async def lifespan(receive, send):
@@ -33,11 +34,22 @@ async def chat(scope, receive, send):
     print(f"closed with {message['code']}")
 
 
+async def job():
+    while True:
+        await asyncio.sleep(0)
+
+
 async def text_for(path, receive):
     global count
     if path == "/count":
         time.sleep(0.02)
         count += 1
+    elif path == "/begin-job":
+        jobs.append(asyncio.create_task(job()))
+        return "begun"
+    elif path == "/end-job":
+        jobs.pop().cancel()
+        return "ended"
     elif path == "/wait":
         print("waiting")
         while (await receive())["type"] != "http.disconnect":

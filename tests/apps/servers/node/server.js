@@ -8,6 +8,7 @@ import { WebSocketServer } from "ws";
 let count = 0;
 let ending;
 let history;
+let job;
 const leaked = [];
 setTimeout(() => console.log("timer ran"), 100).unref();
 
@@ -37,6 +38,14 @@ const server = http.createServer(async (request, response) => {
     case "/count":
       for (const end = Date.now() + 20; Date.now() < end; );
       return response.end(String(++count));
+    case "/begin-job": {
+      const step = () => (job = setImmediate(step));
+      step();
+      return response.end("begun");
+    }
+    case "/end-job":
+      clearImmediate(job);
+      return response.end("ended");
     case "/wait":
       console.log("waiting");
       return response.on("close", () => console.log("client left"));
