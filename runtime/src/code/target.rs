@@ -2,7 +2,7 @@
 //!
 //! Managers compile for workers that have no compiler. Everything that compiled code depends on is
 //! therefore part of an *engine name*, under which the code is requested, cached and signed. In
-//! `wasmtime-52.0.1-3a-x86_64+v3`:
+//! `wasmtime-51.0.2-3a-x86_64+v3`:
 //!
 //! | part | meaning |
 //! |---|---|
@@ -40,7 +40,7 @@ pub(crate) static OWN: LazyLock<Target> = LazyLock::new(|| Target {
     tier: Tier::Optimised,
 });
 
-/// The name of this node's engine, such as `wasmtime-52.0.1-3a-x86_64+v3`.
+/// The name of this node's engine, such as `wasmtime-51.0.2-3a-x86_64+v3`.
 pub fn engine_name() -> String {
     OWN.engine()
 }
@@ -201,7 +201,7 @@ pub(crate) fn fingerprint(engine: &str) -> u64 {
     Sha256::digest(engine).iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-/// The engines of a family such as `wasmtime-52.0.1-3`, in groups that a build has as a whole or not
+/// The engines of a family such as `wasmtime-51.0.2-3`, in groups that a build has as a whole or not
 /// at all. Each begins with its lowest CPU level.
 #[cfg(feature = "compiler")]
 pub(crate) fn engine_groups(family: &str) -> Vec<Vec<String>> {
@@ -270,8 +270,8 @@ mod tests {
     fn only_workers_of_the_same_patch_release_are_served() {
         for machine in compiler_architectures() {
             let find = |version| Target::of_engine(&format!("wasmtime-{version}-3-{machine}"));
-            assert!(find(wasmtime_environ::VERSION).is_some());
-            assert_eq!([find("48.0.12"), find("52.0.99")], [None, None]);
+            assert!(find("51.0.2").is_some());
+            assert_eq!([find("48.0.12"), find("51.0.3")], [None, None]);
         }
     }
 }

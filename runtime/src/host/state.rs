@@ -279,7 +279,7 @@ pub(crate) fn store(engine: &Engine, task: &Arc<Task>) -> Store<StoreData> {
     store.epoch_deadline_callback(|mut store| {
         profile::sample(&store);
         let state = store.state_mut();
-        state.memory.set_handle_bytes(handle_bytes(&state.table))?;
+        state.memory.set_handle_bytes(handle_bytes(&mut state.table))?;
         #[cfg(feature = "wasi-0-3")]
         crate::host::http::note_yield(&mut store);
         // Yields to the executor, which picks the next job.

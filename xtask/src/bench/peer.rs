@@ -54,8 +54,8 @@ impl fmt::Display for Pool {
 pub(super) fn require_wasmtime() -> Result<()> {
     ensure!(
         found("wasmtime"),
-        "the peer is missing: download a release of wasmtime 52, or build it as they are built, with \
-         `CARGO_PROFILE_RELEASE_PANIC=abort cargo install --locked wasmtime-cli@^52`"
+        "the peer is missing: download a release of wasmtime 51, or build it as they are built, with \
+         `CARGO_PROFILE_RELEASE_PANIC=abort cargo install --locked wasmtime-cli@^51`"
     );
     Ok(())
 }

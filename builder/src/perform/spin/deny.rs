@@ -117,12 +117,12 @@ impl Sections {
 }
 
 fn module(resolve: &Resolve, world: WorldId) -> Fallible<Vec<u8>> {
-    let mut errors = Errors::new(resolve, world)?;
+    let mut errors = Errors::new(resolve)?;
     let mut sections = Sections::default();
     for (key, item) in &resolve.worlds[world].exports {
         let WorldItem::Interface { id, .. } = item else { continue };
         for function in resolve.interfaces[*id].functions.values() {
-            let signature = resolve.wasm_signature(world, AbiVariant::GuestExport, function);
+            let signature = resolve.wasm_signature(AbiVariant::GuestExport, function);
             let result = function.result.filter(|_| signature.retptr);
             let mut body = Function::new([]);
             let mut code = body.instructions();
@@ -185,9 +185,9 @@ struct Errors<'a> {
 }
 
 impl<'a> Errors<'a> {
-    fn new(resolve: &'a Resolve, world: WorldId) -> Fallible<Self> {
+    fn new(resolve: &'a Resolve) -> Fallible<Self> {
         let mut sizes = SizeAlign::default();
-        sizes.fill(resolve, world)?;
+        sizes.fill(resolve)?;
         Ok(Self { resolve, sizes, memory: [[0; MESSAGE_ADDRESS].as_slice(), MESSAGE].concat() })
     }
 

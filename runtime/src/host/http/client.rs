@@ -206,12 +206,8 @@ impl WasiHttpHooks for Client {
         let request = request.map(|body| self.bodies.track(Message::Request, body));
         let task = self.task.clone();
         Box::new(async move {
-            let mut sent = send(&task, request, options.unwrap_or_default()).await;
+            let sent = send(&task, request, options.unwrap_or_default()).await;
             span.end_request(sent.as_ref().map(|(response, _)| response));
-            if let Ok((response, _)) = &mut sent {
-                // wasmtime would keep them outside the task's memory limit, and a guest can forward them.
-                response.extensions_mut().clear();
-            }
             sent
         })
     }

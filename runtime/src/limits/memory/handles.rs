@@ -24,8 +24,8 @@ const BODY_COST: usize = 128 << 10;
 #[cfg(feature = "wasi-0-3")]
 const CONNECTOR_COST: usize = 16 << 10;
 
-pub(crate) fn handle_bytes(table: &ResourceTable) -> u64 {
-    table.iter().map(|(_, it)| (HANDLE_COST + content_size(it.entry())) as u64).sum()
+pub(crate) fn handle_bytes(table: &mut ResourceTable) -> u64 {
+    table.iter_mut().map(|(_, entry)| (HANDLE_COST + content_size(entry)) as u64).sum()
 }
 
 fn content_size(entry: &dyn Any) -> usize {

@@ -389,8 +389,8 @@ pub(super) fn send(responder: &mut Option<oneshot::Sender<GuestResult>>, respons
     }
 }
 
-fn holds_request(table: &ResourceTable) -> bool {
-    table.iter().map(|(_, it)| it.entry()).any(|entry| {
+fn holds_request(table: &mut ResourceTable) -> bool {
+    table.iter_mut().any(|(_, entry)| {
         #[cfg(feature = "wasi-0-3")]
         if p3::is_of_request(entry) {
             return true;

@@ -50,8 +50,6 @@ impl Invocation {
         let is_https = super::headers::is_https(request.headers());
         // Only the response tells the client what the guest made of its request.
         let (mut request, _processed) = p3::Request::from_http(hooks, request);
-        // They hold what the node trusts about this hop, and would follow a forwarded request.
-        request.extensions.clear();
         // An HTTP/1.1 request line has neither, and SDKs build the URL from them.
         request.scheme = Some(if is_https { Scheme::HTTPS } else { Scheme::HTTP });
         request.authority = request.authority.or(host);

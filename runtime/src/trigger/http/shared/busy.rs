@@ -18,7 +18,6 @@ use wasmtime::component::{Accessor, TaskGroupId};
 use wasmtime::{AsContextMut, Store, StoreContextMut};
 
 use super::Registration;
-use super::gate::Gate;
 use super::members::{Members, Observed, process};
 use super::queue::Status;
 use crate::host::http::{LastYield, Outbox, OutgoingBodies, Trace, share_among_requests};
@@ -76,7 +75,6 @@ struct Busy<'a> {
     is_exclusive: bool,
     last_yield: LastYield,
     outbox: Outbox,
-    gate: Gate,
     /// Only this job locks it, inside and outside the event loop.
     progress: Mutex<Progress>,
 }
@@ -114,15 +112,7 @@ enum Offer {
     None,
     /// The next turn may take a request.
     Made,
-    /// The guest has backpressure or queued work, which look the same. Each turn tries again.
-    Deferred,
     Declined,
-}
-
-impl Offer {
-    fn is_refused(self) -> bool {
-        matches!(self, Self::Deferred | Self::Declined)
-    }
 }
 
 /// Serves `first` and further requests until the guest has nothing left to do. Returns whether the
@@ -220,8 +210,7 @@ impl<'a> Busy<'a> {
             yields: 0,
             has_backpressure: false,
         });
-        let gate = Gate::default();
-        Self { registration, handle, is_exclusive: false, last_yield, outbox, gate, progress }
+        Self { registration, handle, is_exclusive: false, last_yield, outbox, progress }
     }
 }
 
@@ -270,7 +259,7 @@ impl Busy<'_> {
     /// Polls the event loop once. `Err` is its result, if it has ended.
     fn step(
         &self,
-        mut event_loop: Pin<&mut (dyn Future<Output = wasmtime::Result<()>> + Send + '_)>,
+        event_loop: Pin<&mut (dyn Future<Output = wasmtime::Result<()>> + Send + '_)>,
         cx: &mut Context<'_>,
         offer: Offer,
     ) -> Result<Status, wasmtime::Result<()>> {
@@ -279,12 +268,8 @@ impl Busy<'_> {
             progress.offer = offer;
             progress.turns
         };
-        let mut polled = event_loop.as_mut().poll(cx);
-        if polled.is_pending() && self.may_precede_call(turns) {
-            polled = event_loop.poll(cx);
-        }
+        let polled = event_loop.poll(cx);
         self.empty_outbox();
-        self.gate.reopen();
         if let Poll::Ready(ended) = polled {
             return Err(ended);
         }
@@ -295,7 +280,7 @@ impl Busy<'_> {
             progress.turns_at_wait = progress.turns;
         }
         let has_successor = || self.registration.component.has_spare_instance();
-        let has_room = !progress.offer.is_refused()
+        let has_room = progress.offer != Offer::Declined
             && !self.is_exclusive
             && progress.members.has_room(has_successor);
         let is_blocked = progress.turns == turns || progress.newest.strong_count() > 0;
@@ -304,15 +289,6 @@ impl Busy<'_> {
             1..=YIELDS_MAX if has_room => Status::Running,
             _ => Status::Unavailable,
         })
-    }
-
-    /// Whether the poll that began at `turns` may have ended with the yield that wasmtime makes before
-    /// each new call. The instance would otherwise seem locked, and the queue would start another.
-    fn may_precede_call(&self, turns: u64) -> bool {
-        let progress = self.progress.lock();
-        progress.turns > turns
-            && progress.newest.strong_count() > 0
-            && self.last_yield.lock().is_none()
     }
 
     /// The future that the event loop polls at each turn. A worker has no first call, and no end.
@@ -324,16 +300,14 @@ impl Busy<'_> {
         let is_worker = first.is_none();
         let mut calls = FuturesUnordered::new();
         calls.extend(first.map(|first| self.begin(store, first, None)).transpose()?);
-        let mut unready_turns = 0;
         poll_fn(|cx| {
             let is_offered = {
                 let mut progress = self.progress.lock();
                 progress.turns += 1;
-                matches!(progress.offer, Offer::Made | Offer::Deferred)
+                progress.offer == Offer::Made
             };
             if is_offered && let Some((call, charge)) = self.accept(store, cx) {
                 calls.push(self.begin(store, call, charge)?);
-                unready_turns = 0;
             }
             while let Poll::Ready(Some(finished)) = calls.poll_next_unpin(cx) {
                 finished?;
@@ -350,12 +324,6 @@ impl Busy<'_> {
                 return Poll::Pending;
             }
             let readiness = store.poll_ready_for_concurrent_call(*self.handle.func(), cx);
-            // Only backpressure outlasts the work that is still queued.
-            if readiness.is_pending() && unready_turns < BUSY_TURNS_MAX {
-                unready_turns += 1;
-                cx.waker().wake_by_ref();
-                return Poll::Pending;
-            }
             self.progress.lock().has_backpressure = readiness.is_pending();
             Poll::Ready(Ok(()))
         })
@@ -368,7 +336,7 @@ impl Busy<'_> {
         let target = self.registration.component.target();
         target.task.loads_app() && !target.queue.lock().is_empty() && {
             let progress = self.progress.lock();
-            !progress.offer.is_refused() && progress.members.has_room(|| true)
+            progress.offer != Offer::Declined && progress.members.has_room(|| true)
         }
     }
 
@@ -379,14 +347,10 @@ impl Busy<'_> {
         cx: &mut Context<'_>,
     ) -> Option<(Call, Option<Charge>)> {
         let mut progress = self.progress.lock();
-        // A worker may always have queued work, and gets no call until it has received the last one.
-        if !progress.members.is_worker()
-            && store.poll_ready_for_concurrent_call(*self.handle.func(), cx).is_pending()
-        {
-            progress.offer = Offer::Deferred;
+        progress.offer = Offer::Declined;
+        if store.poll_ready_for_concurrent_call(*self.handle.func(), cx).is_pending() {
             return None;
         }
-        progress.offer = Offer::Declined;
         let active = progress.members.active();
         let usage = progress.usage;
         // No other instance could take a worker's request, so it waits only for memory that is about
@@ -415,12 +379,9 @@ impl Busy<'_> {
     fn begin<'a>(
         &'a self,
         store: &'a Accessor<StoreData>,
-        Call { mut request, client }: Call,
+        Call { request, client }: Call,
         charge: Option<Charge>,
     ) -> wasmtime::Result<BoxFuture<'a, wasmtime::Result<()>>> {
-        if client.admission.socket.is_some() {
-            *request.body_mut() = self.gate.guard(std::mem::take(request.body_mut()));
-        }
         let bodies = OutgoingBodies::default();
         let (trace, delivery) = (Trace::of(request.headers()), client.delivery.clone());
         let mut progress = self.progress.lock();
@@ -442,7 +403,6 @@ impl Busy<'_> {
         progress.members.set_task(id, invocation.task());
         progress.newest = invocation.undelivered.clone();
         drop(progress);
-        self.gate.close_for(invocation.undelivered.clone());
         let respond = move |response: GuestResult| {
             self.empty_outbox();
             self.progress.lock().respond(id, response);

@@ -6,7 +6,6 @@
 //! the end of one request means for the others. The job of a process's worker never ends that way.
 
 mod busy;
-mod gate;
 mod members;
 mod queue;
 
