@@ -35,7 +35,7 @@ impl BackupService {
             let gap = format!("the backup of store {name} may lack its last writes: {cause}");
             if !request.force {
                 let hint = format!(
-                    "nothing was removed; correct that, or give up those writes with \
+                    "this store stays; correct that, or give up those writes with \
                      `skep store rm --force {name}`"
                 );
                 return answer(Err(Error::new(ErrorKind::FailedPrecondition, gap).hint(hint)));
