@@ -50,10 +50,14 @@ impl Backups {
 }
 
 fn store(view: &View, known: &Known, name: &StoreName, record: StoreRecord) -> pb::UnsavedData {
-    let uploads = |node| is_ready(view, node) && !view.node(node).is_some_and(Node::is_held);
-    let is_available = replication::serving_node(view, record).is_some_and(uploads);
-    let damage = known.declared.damaged.get(&record.id).map(|it| format!("it is damaged ({it})"));
-    let loss = if is_available { damage } else { Some(UNAVAILABLE.to_owned()) };
+    let absent =
+        |node: &Node, why: &str| Some(format!("its node {} {why}", node.description.hostname));
+    let loss = match replication::serving_node(view, record).and_then(|node| view.node(node)) {
+        Some(node) if node.is_held() => absent(node, "needs an upgrade"),
+        Some(node) if !is_ready(view, node.id) => absent(node, "is not available"),
+        Some(_) => known.declared.damaged.get(&record.id).map(|it| format!("it is damaged ({it})")),
+        None => Some(UNAVAILABLE.to_owned()),
+    };
     let mut item = item("store", name.display(view), loss);
     if let Some(progress) = known.stores.get(&record.id).filter(|_| !item.is_lost) {
         item.error.clone_from(&progress.error);
