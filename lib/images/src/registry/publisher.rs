@@ -105,9 +105,11 @@ impl<'a> Publisher<'a> {
         Some(Transfer::Uploaded)
     }
 
-    async fn try_manifest(&self, media_type: &str, manifest: Vec<u8>) -> Option<String> {
+    async fn try_manifest(&self, media_type: &str, manifest: Vec<u8>) -> Option<()> {
         let client = &self.oci.as_ref()?.client;
-        attempt(client.push_manifest_raw(&self.image, manifest, media_type.parse().ok()?)).await
+        attempt(client.push_manifest_raw(&self.image, manifest, media_type.parse().ok()?))
+            .await
+            .map(drop)
     }
 
     async fn stored_digest(&self, tag: &str) -> Result<Digest, ImageError> {
@@ -157,7 +159,7 @@ impl GatedClient {
         // It panics on a system without root certificates.
         let build = move || Roots::System.tls().and_then(|_| Client::try_from(config).ok());
         let client = blocking(build).await?;
-        // Once given `Anonymous`, it looks for a challenge before each request.
+        // Once given `Anonymous`, it would answer challenges itself.
         if auth != RegistryAuth::Anonymous {
             client.store_auth_if_needed(&host_of(root), &auth).await;
         }
