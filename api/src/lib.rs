@@ -34,6 +34,7 @@ pub use base::time::{Skew, Time};
 pub use base::timetable::{Timetable, zoned_time};
 pub use base::token_bucket::{RefillRate, TokenBucket};
 pub use base::units::{Bytes, NanoCpus, ParseUnitError};
+pub use base::warning::{Danger, Note};
 pub use image::allowed_host::AllowedHost;
 pub use image::app::{App, AppComponent, AppRoute, AppVariable, RouteHandler, StaticSite};
 pub use image::app_route::{RouteCaptures, RoutePattern};

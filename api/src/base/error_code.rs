@@ -19,6 +19,8 @@ pub enum ErrorCode {
     SeveralNames,
     /// An image does not exist.
     NoSuchImage,
+    /// The request has a [`Danger`](crate::Danger) that the user has not accepted.
+    Danger,
 }
 
 impl ErrorCode {
@@ -32,6 +34,7 @@ impl ErrorCode {
         Self::StoreInUse,
         Self::SeveralNames,
         Self::NoSuchImage,
+        Self::Danger,
     ];
 
     /// Its name on the wire, which nodes of every protocol read.
@@ -45,6 +48,7 @@ impl ErrorCode {
             Self::StoreInUse => "store-in-use",
             Self::SeveralNames => "several-names",
             Self::NoSuchImage => "no-such-image",
+            Self::Danger => "danger",
         }
     }
 }

@@ -17,3 +17,4 @@ pub(crate) mod time;
 pub(crate) mod timetable;
 pub(crate) mod token_bucket;
 pub(crate) mod units;
+pub(crate) mod warning;

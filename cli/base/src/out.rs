@@ -6,6 +6,7 @@
 use std::io::{IsTerminal, Write};
 
 use serde_json::{Map, Value};
+use skep_api::{Danger, Note};
 use skep_template::Template;
 
 use crate::error::{CliError, CliResult, Errors};
@@ -25,10 +26,22 @@ pub fn raw(bytes: &[u8]) -> CliResult<()> {
     }
 }
 
-/// Writes a line to standard error.
+/// Writes a line of progress or of a result to standard error. A warning goes through [`warn`].
 pub fn note(text: &str) {
     // A failure cannot be reported when standard error is closed.
     let _ = writeln!(std::io::stderr().lock(), "{}", escape::block(text));
+}
+
+/// Prints a declared warning.
+pub fn warn(warning: Note) {
+    note(&warning);
+}
+
+/// Stops the command unless the user has accepted each danger. Call it before anything changes.
+pub fn stop_at(dangers: impl IntoIterator<Item = Danger>) -> skep_api::Result<()> {
+    let accepted = std::env::var(skep_api::variables::SKEP_ACCEPT).unwrap_or_default();
+    warnings(&Note::texts(Danger::require_accepted(Vec::from_iter(dangers), &accepted)?));
+    Ok(())
 }
 
 /// Prints the warnings of a response.
