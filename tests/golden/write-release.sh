@@ -23,7 +23,7 @@ daemons=
 # start DIRECTORY NAME ADDRESS
 start() {
     "$skep" daemon -H "unix://$dir/$1.sock" --data-root "$1" --node-name "$2" --ingress-addr "$3" \
-        --allow-host-port 19777 &
+        --allow-host-port 19877 &
     daemons="$daemons $!"
     until "$skep" -H "unix://$dir/$1.sock" info >/dev/null 2>&1; do kill -0 $!; sleep 0.1; done
 }
@@ -61,7 +61,7 @@ start data released 127.0.0.1
 
 # The short interval leaves both a snapshot and later log entries.
 # The test opens this port, so give each release its own.
-"$skep" swarm init --advertise-addr 127.0.0.1 --listen-addr 127.0.0.1:19776 \
+"$skep" swarm init --advertise-addr 127.0.0.1 --listen-addr 127.0.0.1:19876 \
     --cert-expiry 170000h --snapshot-interval 10
 "$skep" image load "$guests/hello-http.wasm" -t web:1
 "$skep" network create --driver overlay back
@@ -121,7 +121,7 @@ volumes: {photos: {}}
 END
 done
 "$skep" node pin released shop
-echo http://127.19.0.9:19776/hook | "$skep" webhook create --type json --delay 24h pager - >webhook.key
+echo http://127.19.0.9:19876/hook | "$skep" webhook create --type json --delay 24h pager - >webhook.key
 
 # A visitor with two saves.
 mkdir site
@@ -129,7 +129,7 @@ printf starter >site/index.html
 echo 'services: {web: {build: site}}' >starter.yaml
 printf the-lent-key | "$skep" secret create lent -
 link=$("$skep" invite create --set require= --set expires=never --starter starter.yaml class \
-    --upstream 'name=api,url=http://host.docker.internal:19777,secret=lent,allow=/*,requests=5')
+    --upstream 'name=api,url=http://host.docker.internal:19877,secret=lent,allow=/*,requests=5')
 ask invite/preview -d "{\"token\": \"${link#*#}\"}" | jq -r .credential >visitor.token
 ask invite/accept -d "{\"token\": \"${link#*#}\", \"name\": \"cyril\", \"credential\": \"$(cat visitor.token)\"}"
 rm cookies
@@ -144,7 +144,7 @@ done
 
 # That visitor spends one request of its loan. An external service stands for the same server.
 printf 'HTTP/1.0 200 OK\r\n\r\n' >response
-socat TCP-LISTEN:19777,bind=127.0.0.1,fork,reuseaddr SYSTEM:'sed -n /^.$/q; cat response' &
+socat TCP-LISTEN:19877,bind=127.0.0.1,fork,reuseaddr SYSTEM:'sed -n /^.$/q; cat response' &
 daemons="$daemons $!"
 "$skep" image load "$guests/rt-http.wasm" -t caller:1
 "$skep" image tag caller:1 cyril/caller:1
@@ -153,7 +153,7 @@ SKEP_TOKEN=$(cat visitor.token) "$skep" service create --name cyril_caller -p 19
 curl -sSf http://127.0.0.1:19390/get/api/first | grep ^200
 until "$skep" invite usage class | grep ' 1/5$'; do sleep 1; done
 "$skep" service update --publish-rm 80 cyril_caller
-"$skep" service create --name server --network back --external host.docker.internal:19777 server
+"$skep" service create --name server --network back --external host.docker.internal:19877 server
 
 # A blob, behind middleware that requires a token.
 "$skep" image load "$guests/blob-client.wasm" -t blobs:1
@@ -173,7 +173,7 @@ cat >fields.yaml <<END
 services:
   web:
     image: web:1
-    ports: ["127.19.0.7:19778:80"]
+    ports: ["127.19.0.7:19878:80"]
     environment: {TASK: "{{.Node.Labels.site}}"}
     deploy: {restart_policy: {delay: 5s}}
   notes: {image: "store:1"}
@@ -199,7 +199,7 @@ done
 for n in 2 3; do
     start data$n member$n 127.19.0.$n
     "$skep" -H "unix://$dir/data$n.sock" swarm join --token "$("$skep" swarm join-token -q worker)" \
-        --advertise-addr 127.19.0.$n --listen-addr 127.19.0.$n:19776 127.0.0.1:19776
+        --advertise-addr 127.19.0.$n --listen-addr 127.19.0.$n:19876 127.0.0.1:19876
     until "$skep" node update --label-add skep.stores=true --availability pause member$n; do sleep 1; done
 done
 "$skep" node update --label-add skep.stores=true released

@@ -93,8 +93,8 @@ impl fmt::Display for NodeCondition {
 impl crate::NodeDescription {
     /// Whether it is of a release whose calls the managers refuse.
     pub fn has_earlier_protocol(&self) -> bool {
-        // Those are the levels up to release 0.7.0. Level 0 has not described itself yet.
-        (1..=10).contains(&self.level)
+        // Level 0 has not described itself yet.
+        (1..crate::membership::PROTOCOL_LEVEL).contains(&self.level)
     }
 }
 

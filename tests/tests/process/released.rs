@@ -31,8 +31,10 @@ const FIFTH: &str = "d984dade";
 const SIXTH: &str = "0208b475";
 /// Release 0.7.0, the last that kept typed values inside names, labels and texts.
 const SEVENTH: &str = "c2285ece";
-/// The ports on the machine at which the loans and external services of those two expect their server.
-const SERVER_PORTS: [u16; 2] = [19677, 19777];
+/// Release 0.8.0, the first with today's protocol.
+const EIGHTH: &str = "bd7a9ce2";
+/// The ports on the machine at which the loans and external services of those three expect their server.
+const SERVER_PORTS: [u16; 3] = [19677, 19777, 19877];
 
 /// Checks a daemon against the unpacked files of a release.
 type Check = fn(&Daemon, &Path) -> Result<()>;
@@ -110,11 +112,23 @@ fn the_sixth_releases_blobs_parts_loan_external_server_move_and_tasks_open_whole
 fn the_seventh_releases_host_address_delay_labels_and_provisioner_open_whole() -> Result<()> {
     let check = |daemon: &Daemon, files: &Path| {
         check_sixth_release(daemon, files)?;
-        migrated::check_fields(daemon, files)
+        migrated::check_fields(SEVENTH, daemon, files)
     };
     check_three_nodes(SEVENTH, check, |manager, files| {
         let port = publish_for_tenant(manager, "cyril", "cyril_caller")?;
         check_sixth_manager(manager, files, [19776, SERVER_PORTS[1], port])
+    })
+}
+
+#[test]
+fn the_eighth_releases_data_opens_whole() -> Result<()> {
+    let check = |daemon: &Daemon, files: &Path| {
+        check_sixth_release(daemon, files)?;
+        migrated::check_fields(EIGHTH, daemon, files)
+    };
+    check_three_nodes(EIGHTH, check, |manager, files| {
+        let port = publish_for_tenant(manager, "cyril", "cyril_caller")?;
+        check_sixth_manager(manager, files, [19876, SERVER_PORTS[2], port])
     })
 }
 

@@ -1,5 +1,5 @@
-//! `cargo xtask soak upgrade`: upgrades from the binary that `SKEP_OLD_BIN` names, and the
-//! `skep-edge` beside it.
+//! `cargo xtask soak upgrade`: upgrades from the latest release, which `SKEP_OLD_BIN` names, and from
+//! that of `SKEP_EARLIER_PROTOCOL_BIN`. Each has its `skep-edge` beside it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -18,8 +18,9 @@ use rustls::{ClientConfig, RootCertStore};
 use skep_api::Digest;
 use skep_fleet::Connection;
 use skep_tests::load::Load;
+use skep_tests::release::{Publisher, VERSION, running, status};
 use skep_tests::swarm::{CLIENT, Swarm, wait_refusal};
-use skep_tests::{LIMIT, Remote, Setup, binary, edge_binary, http, wait_for};
+use skep_tests::{LIMIT, Remote, Setup, binary, edge_binary, http, wait_for, wait_for_within};
 use skep_wire::pb;
 
 use crate::addresses::skep;
@@ -29,6 +30,41 @@ const NODES: [&str; 3] = ["m1", "m2", "m3"];
 const DEVICE: &str = "device";
 const PORT: u16 = 8080;
 const WRITE_EVERY: Duration = Duration::from_millis(200);
+
+#[test]
+#[ignore = "needs the released binary: cargo xtask soak upgrade"]
+fn swarm_upgrade_takes_the_latest_release_to_this_one_under_load() -> Result<()> {
+    let (old, publisher) = (named_binary("SKEP_OLD_BIN")?, Publisher::new()?);
+    let setup =
+        |binary| Setup { binary: Some(binary), args: vec![publisher.flag()], ..Setup::default() };
+    let mut swarm = Swarm::form_with(NODES.len(), 1, &setup(old.clone()), &[])?;
+    swarm.add_with(DEVICE, setup(old.with_file_name("skep-edge")))?;
+    swarm.join(DEVICE, "worker", "m1")?.ok()?;
+    swarm.load("rt-http", "web:1")?;
+    let on_worker = "--mount=src=data,dst=/data --constraint=node.hostname==w1";
+    skep(&swarm, "m1", &format!("service create --name=data -p 8081:80 {on_worker} web:1"))?;
+    let count = |swarm: &Swarm| -> Result<u64> {
+        wait_for("a write", || Ok(swarm.get("m1", 8081, "/count/data")?.body.parse()?), |_| true)
+    };
+    assert_eq!(count(&swarm)?, 1);
+    swarm.load("hello-http", "hello:1")?;
+    skep(&swarm, "m1", &format!("service create --name=web --mode=global -p {PORT}:80 hello:1"))?;
+    NODES.iter().try_for_each(|name| swarm.wait_http(name, PORT).map(drop))?;
+
+    let addresses = NODES.map(|name| SocketAddr::from((swarm[name].address(), PORT)));
+    let load = Load::start(&addresses, |client| swarm.network().spawn_inside(CLIENT, client))?;
+    skep(&swarm, "m1", &format!("swarm upgrade --detach {}", publisher.publish(VERSION)?))?;
+    let is_over = |it: &serde_json::Value| it["State"] == "completed" || it["State"] == "paused";
+    let ended = wait_for_within(LIMIT * 5, "the upgrade", || status(&swarm["m1"]), is_over)?;
+    ensure!(ended["State"] == "completed", "{ended}");
+    load.end()?;
+    for node in swarm.nodes() {
+        assert_eq!(running(node)?, VERSION, "{}", node.name());
+    }
+    assert_eq!(feature_level(&swarm)?, u64::from(skep_api::membership::FEATURE_LEVEL));
+    assert_eq!(count(&swarm)?, 2);
+    Ok(())
+}
 
 #[test]
 #[ignore = "needs the released binary: cargo xtask soak upgrade"]
@@ -334,7 +370,11 @@ fn a_moved_volume_and_the_volumes_of_a_held_and_an_offline_worker_keep_their_dat
 }
 
 fn old_binary() -> Result<PathBuf> {
-    Ok(std::env::var_os("SKEP_OLD_BIN").context("SKEP_OLD_BIN is not set")?.into())
+    named_binary("SKEP_EARLIER_PROTOCOL_BIN")
+}
+
+fn named_binary(variable: &str) -> Result<PathBuf> {
+    Ok(std::env::var_os(variable).with_context(|| format!("{variable} is not set"))?.into())
 }
 
 /// Waits for no other node, because one may be offline.

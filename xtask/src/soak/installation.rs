@@ -36,9 +36,9 @@ pub(crate) fn run() -> Result<()> {
     let work = target_dir()?.join("soak-release");
     release.create(&work.join("release"))?;
 
-    let old = released::binary()?;
+    let old = released::binary(released::LATEST)?;
     guests::build()?;
     let mut check = Command::new("unshare");
     check.current_dir(repository()).args(["--mount", "packaging/tests/release/run.sh"]);
-    command::run(check.args([work, old, released::source()?]))
+    command::run(check.args([work, old, released::source(released::LATEST)?]))
 }

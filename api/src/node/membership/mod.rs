@@ -9,7 +9,10 @@ use crate::{Error, ErrorKind, NodeRole, Protocol, Time};
 
 /// The feature level that this version writes, and the latest that it reads. It rises with every
 /// release whose data the previous release would reject or drop.
-pub const FEATURE_LEVEL: u32 = 11;
+pub const FEATURE_LEVEL: u32 = 12;
+
+/// The level of release 0.8.0, the first with today's protocol.
+pub const PROTOCOL_LEVEL: u32 = 11;
 
 /// The default ports of the control plane and the mesh.
 pub const SWARM_PORTS: [(Protocol, u16); 3] =

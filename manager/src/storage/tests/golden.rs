@@ -177,6 +177,15 @@ fn level_10_records() -> [Change; 4] {
     ]
 }
 
+/// The records that level 12 extended.
+fn level_12_records() -> [Change; 2] {
+    let expiry = json!({"expires_at_ns": 7, "set_at_ns": 5, "lasts": true});
+    [
+        record("stack-expiry/preview".to_owned(), &expiry),
+        record("pushed-image/r.example/web:1".to_owned(), &json!({"digest": "sha256:0"})),
+    ]
+}
+
 /// The records that level 11 extended.
 fn level_11_records() -> [Change; 7] {
     let [id, other] = [12, 14].map(Id::<()>::from_u128);
@@ -300,6 +309,7 @@ fn all_entries() -> Vec<Entry> {
         records.into_iter().chain(private_records()).chain(level_9_records()).chain(loan_records());
     let records =
         records.chain(level_10_records()).chain(level_11_records()).chain(typed_fields::changes());
+    let records = records.chain(level_12_records());
     let changes = changes.chain([used]).chain(records).chain([Change::Level(FEATURE_LEVEL)]);
     let last = Entry { time: Time::from_secs(50), changes: changes.collect() };
     applied.chain([last]).collect()

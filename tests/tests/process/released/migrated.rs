@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use skep_tests::{Daemon, Setup, http, wait_for};
 
-use super::{FIFTH, FIRST, SEVENTH, SIXTH, check_lists, unpack};
+use super::{EIGHTH, FIFTH, FIRST, SEVENTH, SIXTH, check_lists, unpack};
 
 /// The newest revision of that stack.
 const SHOP: &str = r#"
@@ -38,18 +38,18 @@ pub(super) fn check_cache(commit: &str) -> Result<()> {
                 && task["State"] == state
         })
     })?;
-    if commit == SEVENTH { check_host_address() } else { Ok(()) }
+    if [SEVENTH, EIGHTH].contains(&commit) { check_host_address(commit) } else { Ok(()) }
 }
 
 /// An update or a deploy that changes nothing replaces no task, and adds no revision.
 pub(super) fn check_unchanged(commit: &str, daemon: &Daemon, files: &Path) -> Result<()> {
     let mut services = vec!["web"];
     let mut stacks = Vec::new();
-    if [FIFTH, SIXTH, SEVENTH].contains(&commit) {
+    if [FIFTH, SIXTH, SEVENTH, EIGHTH].contains(&commit) {
         services.extend(["shop_web", "shop_device"]);
         stacks.push(("shop", SHOP.to_owned()));
     }
-    if commit == SEVENTH {
+    if [SEVENTH, EIGHTH].contains(&commit) {
         services.extend(["fields_web", "fields_notes"]);
         stacks.push(("fields", fs::read_to_string(files.join("fields.yaml"))?));
     }
@@ -79,11 +79,11 @@ pub(super) fn check_unchanged(commit: &str, daemon: &Daemon, files: &Path) -> Re
 }
 
 /// The values that release 0.7.0 stored inside other fields.
-pub(super) fn check_fields(daemon: &Daemon, files: &Path) -> Result<()> {
+pub(super) fn check_fields(commit: &str, daemon: &Daemon, files: &Path) -> Result<()> {
     let delay = "--format={{json .Spec.TaskTemplate.RestartPolicy.Delay}}";
     assert_eq!(daemon.skep(&["service", "inspect", delay, "fields_web"])?.ok()?, "5000000000\n");
     let ports = daemon.skep(&["service", "ls", "-f", "name=fields_web", "--format={{.Ports}}"])?;
-    assert_eq!(ports.ok()?, "127.19.0.7:19778->80/tcp\n");
+    assert_eq!(ports.ok()?, format!("127.19.0.7:{}->80/tcp\n", host_port(commit)));
     let token = fs::read_to_string(files.join("provisioner.token"))?;
     let as_provisioner =
         |args: &[&str]| daemon.run(daemon.client().env("SKEP_TOKEN", token.trim()).args(args));
@@ -93,15 +93,24 @@ pub(super) fn check_fields(daemon: &Daemon, files: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Each release has its own, because their tests run at the same time.
+fn host_port(commit: &str) -> u16 {
+    if commit == SEVENTH { 19778 } else { 19878 }
+}
+
 /// The port is open on its address alone, and the task has its node's label.
-fn check_host_address() -> Result<()> {
+fn check_host_address(commit: &str) -> Result<()> {
+    let port = host_port(commit);
     let page = || {
-        let (mut stream, mut page) = (TcpStream::connect("127.19.0.7:19778")?, String::new());
+        let (mut stream, mut page) = (TcpStream::connect(("127.19.0.7", port))?, String::new());
         stream.write_all(b"GET / HTTP/1.0\r\nHost: web\r\n\r\n")?;
         stream.read_to_string(&mut page)?;
         Ok(page)
     };
     wait_for("the port's address", page, |page| page.contains("barn"))?;
-    ensure!(TcpStream::connect("127.0.0.1:19778").is_err(), "the port is open on other addresses");
+    ensure!(
+        TcpStream::connect(("127.0.0.1", port)).is_err(),
+        "the port is open on other addresses"
+    );
     Ok(())
 }
