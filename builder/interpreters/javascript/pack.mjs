@@ -10,7 +10,7 @@ import { ENV_FILE, home, setHome } from "./loader/paths.mjs";
 import { resolve } from "./loader/resolve.mjs";
 import { writeArchive } from "./pack/archive.mjs";
 import { dependencies } from "./pack/dependencies.mjs";
-import { askFor, generate } from "./pack/development.mjs";
+import { askFor, danger, generate } from "./pack/development.mjs";
 import { addMigrationTools } from "./pack/migrations.mjs";
 import { findPackage } from "./pack/packages.mjs";
 import { addNames, CERTAIN, POSSIBLE, Sources } from "./pack/sources.mjs";
@@ -93,7 +93,7 @@ async function addPrograms() {
     if (!isFound) askFor(job, tree, specifier);
     if (!isFound)
       sources.warnings.add(
-        `${specifier} is not loaded before the app, because it is not installed`,
+        danger("omitted", `${specifier} is not loaded before the app, because it is not installed`),
       );
     return isFound;
   });
@@ -147,7 +147,7 @@ const { directory, warnings } = await dependencies(
   sources.unguarded(),
 );
 for (const warning of [...[...sources.warnings].sort(), ...warnings])
-  console.error(`Warning: ${warning}`);
+  console.log(`warning\t${warning.replaceAll("\n", " ")}`);
 writeArchive(`${tree.sources}/.skep/code`, sources.modules);
 const { aliases, jsx } = sources.translation;
 const translation = { aliases: Object.fromEntries(Object.entries(aliases).sort()), jsx };

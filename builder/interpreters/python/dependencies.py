@@ -27,7 +27,7 @@ import wheels
 from cache import download
 from indexes import Indexes
 from interpreter import TOOLS
-from tools import EXPORTERS, PYTHON_VERSION, progress, run
+from tools import EXPORTERS, PYTHON_VERSION, danger, progress, run
 from wheels import NO_FALLBACK
 
 # For each lock file, the module and arguments that print it as a requirements file.
@@ -64,8 +64,8 @@ def install_either(project: Path, manifest: str, fallback: str, deps: Path, impo
             raise
         progress(f"{failure}\n  Installing the Python dependencies in {fallback} instead")
         shutil.rmtree("out", ignore_errors=True)
-        warning = f"the versions in {manifest} could not be installed, so those of {fallback} are used"
-        warnings = [f"{warning}; `skep build --no-cache` tries again", *install(project, fallback, deps, imports)]
+        warning = danger("unlocked", f"the versions in {manifest} could not be installed, so those of {fallback} are used")
+        warnings = [warning, *install(project, fallback, deps, imports)]
     Path("out/warnings.txt").write_text("\n".join(warnings))
 
 
@@ -149,7 +149,7 @@ def choose_sources(own: Indexes, deps: Path, omitted: wheels.Omitted) -> list[st
         if recipe.builds(version):
             names = [recipe.source, *(name for name in recipe.aliases if name in omitted.versions)]
             warnings.append(sources.choose_own(own, names, version))
-    return list(filter(None, warnings))
+    return [danger("public-source", it) for it in warnings if it]
 
 
 def add_metadata(deps: Path, omitted: wheels.Omitted) -> None:

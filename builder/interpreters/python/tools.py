@@ -104,3 +104,8 @@ def output(*command: str) -> str:
 
 def progress(text: str) -> None:
     print(f"  {text}", file=sys.stderr)
+
+
+def danger(kind: str, text: str) -> str:
+    """A line of warnings.txt that stops the build. Skep's `diagnostics/warnings.rs` declares each `kind`."""
+    return f"{kind}\t{' '.join(text.split())}"

@@ -2,7 +2,10 @@
 
 use std::fmt::{self, Display};
 
-use super::unknowns::{Effect, Item, Unknowns};
+use skep_api::Note;
+
+use super::unknowns::{Item, Unknowns};
+use super::warnings::{self, Effect};
 
 /// The cause of a choice.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -97,20 +100,20 @@ impl Report {
         self.choices.push([subject.to_owned(), value.to_string(), origin.to_string()]);
     }
 
-    /// Lists a setting that is not followed. `text` also has the consequence or the fix.
-    pub(crate) fn warn(&mut self, origin: &Origin, text: impl Display) {
-        self.list(origin, text, Effect::STATED);
-    }
-
-    /// Lists a step that does not run, if nothing is known of its effect.
-    pub(crate) fn skip(&mut self, origin: &Origin, text: impl Display) {
-        self.unknown(origin, text, Effect::SKIPPED);
+    /// Lists a setting that is not followed. The `note` also has the consequence or the fix.
+    pub(crate) fn warn(&mut self, origin: &Origin, note: Note) {
+        self.list(origin, note, warnings::STATED);
     }
 
     /// Lists a line that is not followed, and may be why the app fails.
     pub(crate) fn unknown(&mut self, origin: &Origin, text: impl Display, effect: Effect) {
+        self.skip(origin, &text.to_string(), "", effect);
+    }
+
+    /// The same for a step that must be accepted again if its `source` changes.
+    pub(crate) fn skip(&mut self, origin: &Origin, text: &str, source: &str, effect: Effect) {
         self.guesses.skipped.push(format!("{origin}: {text}"));
-        self.list(origin, text, effect);
+        self.risk(origin, text, source, effect);
     }
 
     /// Adds an item to the command's list. `text` is only the fact.
@@ -121,7 +124,7 @@ impl Report {
     /// The same for an item that must be accepted again if its `source` changes.
     pub(crate) fn risk(&mut self, origin: &Origin, text: &str, source: &str, effect: Effect) {
         #[cfg(test)]
-        add_new(&mut self.messages, format!("Warning: {origin}: {text}"));
+        add_new(&mut self.messages, warnings::item(origin, text).into());
         let (origin, text, source) = (origin.clone(), text.to_owned(), source.to_owned());
         self.unknowns.add(Item { origin, text, effect, source });
     }
@@ -135,7 +138,8 @@ impl Report {
         other.notes.into_iter().for_each(|text| add_new(&mut self.notes, text));
     }
 
-    pub(crate) fn note(&mut self, text: String) {
+    pub(crate) fn note(&mut self, note: Note) {
+        let text = String::from(note);
         #[cfg(test)]
         add_new(&mut self.messages, text.clone());
         add_new(&mut self.notes, text);

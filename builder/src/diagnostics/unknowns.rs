@@ -2,12 +2,11 @@
 //!
 //! Items with the same effect form one entry. A risky item stops the build until the user accepts its key.
 
-use std::borrow::Cow;
 use std::cell::RefCell;
 
-use skep_api::OrderBy;
-use skep_images::digest_of;
+use skep_api::{Danger, Note, OrderBy};
 
+use super::warnings::{self, Class, Effect, STATED};
 use super::{Error, Origin, Result};
 
 /// The build argument with the keys of the accepted items, between commas.
@@ -16,45 +15,6 @@ pub(crate) const ACCEPT_ARGUMENT: &str = skep_api::variables::SKEP_ACCEPT;
 const ITEMS_MAX: usize = 1000;
 /// The lines of one entry in a short list.
 const SHOWN_MAX: usize = 4;
-
-/// The consequence of an item, and its fix.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Effect {
-    consequence: &'static str,
-    fix: Cow<'static, str>,
-    is_risky: bool,
-    /// It stops the build for the lack of a step, and not for data.
-    is_step: bool,
-}
-
-impl Effect {
-    /// For a step of which nothing is known.
-    pub(crate) const SKIPPED: Self = Self::new(
-        "the app may lack what that step provides",
-        "if it needs the step, do it before the build, or run it with `skep service run`",
-    );
-
-    /// For an item whose own text has both.
-    pub(super) const STATED: Self = Self::new("", "");
-
-    pub(crate) const fn new(consequence: &'static str, fix: &'static str) -> Self {
-        Self { consequence, fix: Cow::Borrowed(fix), is_risky: false, is_step: false }
-    }
-
-    /// For an item that could lose or expose data.
-    pub(crate) const fn risky(consequence: &'static str, fix: &'static str) -> Self {
-        Self { consequence, fix: Cow::Borrowed(fix), is_risky: true, is_step: false }
-    }
-
-    /// For a step that the app was written with.
-    pub(crate) fn required(self) -> Self {
-        Self { is_risky: true, is_step: true, ..self }
-    }
-
-    pub(crate) fn with_fix(self, fix: String) -> Self {
-        Self { fix: fix.into(), ..self }
-    }
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Item {
@@ -72,8 +32,11 @@ impl Item {
             Origin::File { name, .. } => name.as_str(),
             _ => "",
         };
-        let hash = digest_of(format!("{file}\n{}{}", self.text, self.source).as_bytes());
-        hash.hex()[..8].to_owned()
+        Danger::key_of(&format!("{file}\n{}{}", self.text, self.source))
+    }
+
+    fn is_risky(&self) -> bool {
+        self.effect.class != Class::Note
     }
 }
 
@@ -84,7 +47,7 @@ pub struct Unknowns(pub(super) RefCell<Vec<Item>>);
 impl Unknowns {
     pub(super) fn add(&self, item: Item) {
         let mut all = self.0.borrow_mut();
-        if (item.effect.is_risky || all.len() < ITEMS_MAX) && !all.contains(&item) {
+        if (item.is_risky() || all.len() < ITEMS_MAX) && !all.contains(&item) {
             all.push(item);
         }
     }
@@ -96,13 +59,13 @@ impl Unknowns {
 
     #[cfg(test)]
     pub(crate) fn has_risk(&self) -> bool {
-        self.0.borrow().iter().any(|item| item.effect.is_risky)
+        self.0.borrow().iter().any(Item::is_risky)
     }
 
     /// Turns the risky items whose keys are not `accepted` into an error.
     pub(crate) fn require_accepted(&self, name: &str, accepted: &str) -> Result<()> {
-        let accepted = Vec::from_iter(accepted.split([',', ' ']).filter(|key| !key.is_empty()));
-        let stops = |it: &mut Item| it.effect.is_risky && !accepted.contains(&it.key().as_str());
+        let accepted = Vec::from_iter(Danger::keys_in(accepted));
+        let stops = |it: &mut Item| it.is_risky() && !accepted.contains(&it.key().as_str());
         let items = Vec::from_iter(self.0.borrow_mut().extract_if(.., stops));
         if items.is_empty() {
             return Ok(());
@@ -111,8 +74,12 @@ impl Unknowns {
         keys.extend(items.iter().map(Item::key));
         keys.dedup();
         let (keys, list) = (keys.join(","), entries(&items, usize::MAX));
-        let are_steps = items.iter().all(|it| it.effect.is_step);
-        let harm = if are_steps { "would leave out a step" } else { "could lose or expose data" };
+        let has = |class| items.iter().any(|it| it.effect.class == class);
+        let harm = match (has(Class::Data), has(Class::Code)) {
+            (true, _) => "could lose or expose data",
+            (_, true) => "would give other code than the project states",
+            _ => "would leave out a step",
+        };
         let error = Error::new(format!("building {name} {harm}:{list}")).hint(format!(
             "to go on anyway, set the build argument or variable {ACCEPT_ARGUMENT}={keys}"
         ));
@@ -120,10 +87,10 @@ impl Unknowns {
     }
 
     /// Empties the list, and returns its text. Unless it `is_complete`, long entries are cut.
-    pub fn take_text(&self, is_complete: bool) -> Option<String> {
+    pub fn take_text(&self, is_complete: bool) -> Option<Note> {
         let items = self.0.take();
         let list = entries(&items, if is_complete { usize::MAX } else { SHOWN_MAX });
-        (!items.is_empty()).then(|| format!("Warning: Skep does not follow these lines:{list}"))
+        (!items.is_empty()).then(|| warnings::unfollowed(list))
     }
 }
 
@@ -131,12 +98,12 @@ fn entries(items: &[Item], shown_max: usize) -> String {
     let mut groups = Vec::<Vec<&Item>>::new();
     for item in items {
         let group = groups.iter_mut().find(|group| group[0].effect == item.effect);
-        match group.filter(|_| item.effect != Effect::STATED) {
+        match group.filter(|_| item.effect != STATED) {
             Some(group) => group.push(item),
             None => groups.push(vec![item]),
         }
     }
-    groups.order_by_key(|group| !group[0].effect.is_risky);
+    groups.order_by_key(|group| !group[0].is_risky());
     let mut text = String::new();
     for group in groups {
         let lines = group.iter().take(shown_max).map(|it| format!("{}: {}", it.origin, it.text));
@@ -147,7 +114,7 @@ fn entries(items: &[Item], shown_max: usize) -> String {
         }
         let Effect { consequence, fix, .. } = &group[0].effect;
         text += &format!("\n - {}", lines.join("\n   "));
-        if group[0].effect != Effect::STATED {
+        if group[0].effect != STATED {
             text += &format!("\n     so: {consequence}\n     fix: {fix}");
         }
     }
@@ -158,8 +125,12 @@ fn entries(items: &[Item], shown_max: usize) -> String {
 mod tests {
     use super::*;
 
-    const LACKS: Effect = Effect::new("a file is missing", "copy it");
-    const SHOWS: Effect = Effect::risky("a file is public", "remove it");
+    const fn effect(class: Class, consequence: &'static str, fix: &'static str) -> Effect {
+        Effect { class, consequence, fix: std::borrow::Cow::Borrowed(fix) }
+    }
+
+    const LACKS: Effect = effect(Class::Note, "a file is missing", "copy it");
+    const SHOWS: Effect = effect(Class::Data, "a file is public", "remove it");
 
     fn list(items: &[(usize, &str, Effect)]) -> Unknowns {
         let all = Unknowns::default();
@@ -173,7 +144,7 @@ mod tests {
     #[test]
     fn items_with_one_effect_form_one_short_entry() {
         let mut items = Vec::from_iter([1, 1, 2, 3, 4, 5, 6].map(|line| (line, "a", LACKS)));
-        items.extend([(7, "b", SHOWS), (8, "c", Effect::STATED), (9, "d", Effect::STATED)]);
+        items.extend([(7, "b", SHOWS), (8, "c", STATED), (9, "d", STATED)]);
         let expected = "Warning: Skep does not follow these lines:
  - f:7: b
      so: a file is public
@@ -199,6 +170,8 @@ mod tests {
         };
         assert_eq!(needed(&[(1, "a", LACKS)], ""), None);
         let key = needed(&[(1, "a", SHOWS)], "").unwrap();
+        // Users' files have these keys.
+        assert_eq!(*key, skep_images::digest_of(b"f\na").hex()[..8]);
         assert_eq!(needed(&[(2, "a", SHOWS)], &key), None);
         let both = needed(&[(1, "a", SHOWS), (2, "b", SHOWS)], &key).unwrap();
         assert_eq!(both.split(',').count(), 2);

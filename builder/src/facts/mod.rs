@@ -15,6 +15,7 @@ use std::path::{Component, Path, PathBuf};
 pub use self::disk::{Disk, LocalDisk};
 pub(crate) use self::packages::{INCOMPLETE, Installed, RECORD, Workspace};
 pub use self::read::is_generated;
+pub(crate) use self::read::secret_in;
 pub(crate) use self::read::{Purpose, is_environment};
 use crate::diagnostics::{Error, Origin, Result};
 use crate::formats::dockerignore::Rules;
@@ -63,7 +64,8 @@ pub(crate) enum Kind {
     File {
         /// Only sources and settings are kept.
         content: Option<Result<Vec<u8>>>,
-        is_key: bool,
+        /// The kind of key, token or backup in it.
+        secret: Option<&'static str>,
     },
     Directory {
         /// Sorted. `None` if the directory was not listed.
@@ -118,7 +120,7 @@ impl Facts {
     }
 
     pub(crate) fn is_key(&self, path: impl AsRef<Path>) -> bool {
-        matches!(self.kind(path), Some(Kind::File { is_key: true, .. }))
+        matches!(self.kind(path), Some(Kind::File { secret: Some(_), .. }))
     }
 
     /// Whether a link leads to the directory, or to one above it.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ffi::OsString;
 use std::fs::{self, FileType};
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use skep_api::{Bytes, map_of};
@@ -18,8 +18,8 @@ use crate::formats::{compose, decode};
 
 /// Twice the files of an image. No further directory is listed.
 const ENTRIES_MAX: usize = 200_000;
-/// Enough for a key with its chain of certificates.
-const KEY_BYTES_MAX: u64 = 32 << 10;
+/// The start of a file that is searched for secrets, unless all of it is read anyway.
+const SEARCHED_BYTES_MAX: u64 = 1 << 20;
 /// A larger source or setting is data.
 const TEXT_BYTES_MAX: u64 = 4 << 20;
 /// The lock file of a large workspace.
@@ -205,7 +205,7 @@ impl Reader<'_> {
         } else if (self.wants)(&self.facts, path) {
             self.open(path, &full)
         } else {
-            Kind::File { content: None, is_key: false }
+            Kind::File { content: None, secret: None }
         };
         self.facts.entries.insert(path.to_owned(), Entry { kind, link, ignored, is_tracked });
     }
@@ -234,16 +234,25 @@ impl Reader<'_> {
             ))
             .hint("list the unused ones in .dockerignore"),
         };
-        let content = match size <= KEY_BYTES_MAX || (is_text && fits) {
-            true => read(),
-            false => Err(too_large()),
+        let content = is_text.then(|| if fits { read() } else { Err(too_large()) });
+        let secret = match &content {
+            Some(Ok(bytes)) => names::secret_in(&decode(bytes)),
+            _ => secret_in(full),
         };
-        let is_key = size <= KEY_BYTES_MAX
-            && content.as_ref().is_ok_and(|bytes| names::is_key(&decode(bytes)));
         self.kept_bytes += if is_text && fits { counted } else { 0 };
-        let content = content.and_then(|bytes| if fits { Ok(bytes) } else { Err(too_large()) });
-        Kind::File { content: is_text.then_some(content), is_key }
+        Kind::File { content, secret }
     }
+}
+
+/// The kind of secret at the start of a file. Pictures and other binary files are not searched far.
+pub(crate) fn secret_in(path: &Path) -> Option<&'static str> {
+    const HEAD_BYTES: u64 = 1024;
+    let (file, mut bytes) = (fs::File::open(path).ok()?, Vec::new());
+    (&file).take(HEAD_BYTES).read_to_end(&mut bytes).ok()?;
+    if !decode(&bytes).contains('\0') {
+        file.take(SEARCHED_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+    }
+    names::secret_in(&decode(&bytes))
 }
 
 /// Whether a plan may need the file's content.

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use skep_api::SecretFormat;
+
 pub(crate) const INDEX: &str = "index.html";
 pub(crate) const DOCKERIGNORE: &str = ".dockerignore";
 /// Of several, the first decides.
@@ -47,8 +49,8 @@ const GENERATED: [&str; 12] = [
     "__pycache__",
     "node_modules",
 ];
-/// A backup key, an unlock key and a join token.
-const KEY_PREFIXES: [&str; 3] = ["AGE-SECRET-KEY-", "SWMKEY-1-", "SWMTKN-1-"];
+/// The extensions of programs and pages.
+const CODE: [&str; 10] = ["cjs", "css", "htm", "html", "js", "jsx", "mjs", "py", "ts", "tsx"];
 
 /// Whether the name suggests a secret.
 pub(crate) fn is_private(name: &str) -> bool {
@@ -92,13 +94,17 @@ pub(crate) fn is_env_file(name: &str) -> bool {
     name == ".env" || name.starts_with(".env.")
 }
 
-/// Whether a text is a private key. Code or a page that quotes one is not.
-pub(crate) fn is_key(text: &str) -> bool {
+/// Whether the file is a part of a program or a page.
+pub(crate) fn is_code(path: &Path) -> bool {
+    path.extension().is_some_and(|own| CODE.iter().any(|it| own == *it))
+}
+
+/// The kind of secret that a text has: one of Skep's own, or a private key that is not only quoted.
+pub(crate) fn secret_in(text: &str) -> Option<&'static str> {
     let first = text.lines().find(|line| !line.is_empty() && !line.starts_with('#'));
-    first.is_some_and(|line| {
-        KEY_PREFIXES.iter().any(|prefix| line.starts_with(prefix))
-            || (line.starts_with("-----BEGIN ") && text.contains(" PRIVATE KEY"))
-    })
+    let is_key =
+        first.is_some_and(|it| it.starts_with("-----BEGIN ")) && text.contains(" PRIVATE KEY");
+    is_key.then_some("private key").or_else(|| Some(SecretFormat::find(text)?.name))
 }
 
 /// The names of the project in a directory, as in an image's: its own, its manifest's and its repository's.

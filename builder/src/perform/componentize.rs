@@ -16,7 +16,7 @@ use tokio::process::Command;
 use super::Job;
 use super::inputs::Step;
 use super::tools::{execute, read};
-use crate::diagnostics::{Error, Result};
+use crate::diagnostics::{Error, Result, warnings};
 use crate::formats::python::{HANDLERS, SDK, has_class};
 
 const TOOL: &str = "componentize-py";
@@ -81,12 +81,7 @@ async fn componentize(
 ) -> Result<()> {
     let source = read(&job.context.join(format!("{module}.py")))?;
     let source = String::from_utf8_lossy(&source);
-    (job.note)(
-        "Warning: with componentize-py, a module's top level runs at build time and does not see \
-         the service's `os.environ`, an interrupted upload looks complete, a crash can leave a \
-         sqlite3 file locked, and every edit compiles the interpreter again. To avoid this, use \
-         WSGI or ASGI, as `skep new --lang python` does",
-    );
+    (job.note)(&warnings::componentize_py());
     let is_installed = environment(job.context).map(|environment| contains_sdk(&environment));
     let has_sdk = is_installed == Some(true) || source.contains(SDK);
     let mut paths = options.iter().filter(|[name, _]| name == "-d" || name == "--wit-path");

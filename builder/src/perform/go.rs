@@ -12,7 +12,7 @@ use tokio::process::Command;
 
 use super::tools::{execute, read};
 use super::{Artifact, Job, Unchanged, sources};
-use crate::diagnostics::{Error, Result};
+use crate::diagnostics::{Error, Result, warnings};
 use crate::facts::Facts;
 use crate::plan::Request;
 use crate::plan::go::{self, ADDED, Package, TESTED};
@@ -53,7 +53,7 @@ pub(super) async fn build(job: &Job<'_>, facts: &Facts, request: Request<'_>) ->
     let warning = go::check_cgo(&with_cgo, &text)
         .map_err(|it| it.within(&format!("cannot build {}", job.name)))?;
     if let Some(warning) = warning {
-        (job.note)(&format!("Warning: {warning}"));
+        (job.note)(&warning);
     }
     let packages = ask(job, command(job, "go").args(list)).await?;
     let is_too_old = minor.is_some_and(|it| it < *TESTED.start());
@@ -69,7 +69,7 @@ pub(super) async fn build(job: &Job<'_>, facts: &Facts, request: Request<'_>) ->
         if go::listens(&module) {
             return Err(Error::new(format!("{lack}, and it is a server")).hint(INSTALL));
         }
-        (job.note)(&format!("Warning: {lack}; {INSTALL}"));
+        (job.note)(&warnings::go_without_sockets(lack, INSTALL));
     }
     Ok(Artifact::Component(module))
 }

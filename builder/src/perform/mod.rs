@@ -35,7 +35,9 @@ pub use self::spin::Image as SpinImage;
 use self::tools::read;
 pub use self::transcript::Transcript;
 pub use self::variables::inherited_variables;
-use crate::diagnostics::{ACCEPT_ARGUMENT, Error, Origin, Report, Result, Unknowns};
+use crate::diagnostics::{
+    ACCEPT_ARGUMENT, Effect, Error, Origin, Report, Result, Unknowns, warnings,
+};
 use crate::facts::{Facts, Purpose, is_generated};
 use crate::plan::dockerfile::choice::DOCKERFILE_ARGUMENT;
 use crate::plan::hosts::PathRules;
@@ -273,9 +275,9 @@ impl Job<'_> {
         }
         let surveyed = self.survey()?;
         let (facts, request) = (&surveyed.facts, self.request(&surveyed));
-        let (decided, guesses) =
-            self.reported(|report| (plan::decide(facts, request, report), report.guesses.clone()));
-        let (plan, description) = decided?;
+        let ((plan, description), guesses) = self.checked(|report| {
+            Ok((plan::decide(facts, request, report)?, report.guesses.clone()))
+        })?;
         let mut artifact = Box::pin(self.perform(facts, request, plan, &description)).await?;
         if let Artifact::Interpreted(image) = &mut artifact {
             let failed = std::mem::replace(&mut image.guesses, guesses).skipped;
@@ -383,20 +385,36 @@ impl Job<'_> {
         }
     }
 
-    /// Makes a decision, and shows its messages even if it fails.
-    fn reported<T>(&self, decide: impl FnOnce(&mut Report) -> T) -> T {
+    /// Makes a decision, and shows its messages even if it fails. Stops at a danger that is not accepted.
+    fn checked<T>(&self, decide: impl FnOnce(&mut Report) -> Result<T>) -> Result<T> {
         let mut report = Report::default();
-        let decided = decide(&mut report);
+        let decided = decide(&mut report).and_then(|it| self.list_accepted(&report).map(|()| it));
         report.notes().iter().for_each(|message| (self.note)(message));
         self.unknowns.append(&report.unknowns);
         decided
     }
 
-    /// The same for a decision that may report a risky item.
-    fn checked<T>(&self, decide: impl FnOnce(&mut Report) -> Result<T>) -> Result<T> {
-        self.reported(|report| {
-            let decided = decide(report)?;
-            self.list_accepted(report).map(|()| decided)
+    /// Lists what a step has found, and stops if that is a danger.
+    fn list(&self, origin: &Origin, text: impl Display, effect: Effect) -> Result<()> {
+        let mut report = Report::default();
+        report.list(origin, text, effect);
+        self.list_accepted(&report)
+    }
+
+    /// The same for the warnings of an interpreter's build scripts.
+    fn relay<'a>(
+        &self,
+        lines: impl Iterator<Item = &'a str>,
+        note: fn(&'a str) -> skep_api::Note,
+    ) -> Result<()> {
+        self.checked(|report| {
+            for line in lines {
+                match warnings::of_script(line) {
+                    Some((file, text, effect)) => report.list(&Origin::file(file), text, effect),
+                    None => report.note(note(line)),
+                }
+            }
+            Ok(())
         })
     }
 

@@ -17,14 +17,14 @@ use self::manager::{INSTALL, Runner};
 use super::component::{build_and_find, toolchain};
 use super::tools::execute;
 use super::{Job, Unchanged};
-use crate::diagnostics::{Error, Result};
+use crate::diagnostics::{Error, Result, warnings};
 use crate::facts::Facts;
 use crate::plan::packages::Packages;
 
 /// Installs the packages unless they are current, and runs the build script.
 pub(super) async fn build(job: &Job<'_>, name: &str, packages: &Packages) -> Result<()> {
     let runner = install::for_build(job, packages).await?;
-    calls::generate(job, &runner).await;
+    calls::generate(job, &runner).await?;
     let (mut command, script) = calls::script(job, &runner, name).await;
     let output = execute(&mut command, INSTALL).await?;
     if output.status.success() { Ok(()) } else { Err(job.failure(&script, &output)) }
@@ -75,11 +75,7 @@ fn is_jco(package: &str) -> bool {
 
 async fn write_component(job: &Job<'_>, facts: &Facts, runner: &Runner, file: &str) -> Result<()> {
     if facts.package.build_dependencies().any(|(name, _)| is_jco(name)) {
-        (job.note)(
-            "Warning: with componentize-js, `request.formData()` corrupts uploaded files, a \
-             module's top level runs at build time, and every edit compiles the engine again. To \
-             avoid this, use `export default { fetch }`, as `skep new --lang js` does",
-        );
+        (job.note)(&warnings::componentize_js());
     }
     let (mut command, program) = (runner.command(job), runner.manager.program());
     let output = execute(command.args(["run", "build"]).env("SKEP_OUTPUT", file), INSTALL).await?;

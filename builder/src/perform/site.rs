@@ -9,7 +9,7 @@ use skep_images::SourceImage;
 
 use super::inputs::env_files;
 use super::{Artifact, BuildFiles, Job, archive, npm, sources};
-use crate::diagnostics::{Error, Report, Result};
+use crate::diagnostics::{Error, Report, Result, warnings};
 use crate::facts::{Facts, Purpose};
 use crate::formats::names::INDEX;
 use crate::formats::normalized;
@@ -56,7 +56,8 @@ pub(super) async fn build(
     let name = site.directory.as_deref().map_or_else(|| newest_output(job.context), Ok)?;
     let root = normalized(&job.context.join(name));
     if site.directory.is_none() && before.contains(&BuildFiles::stamp(&root.join(INDEX))) {
-        (job.note)(&format!("Warning: the build did not write {name}/{INDEX}; {HINT}"));
+        let text = format!("the build did not write {name}/{INDEX}");
+        job.list(&project.package.build_origin(), text, warnings::STALE_SITE)?;
     }
     let found = Found::read(job, project, name)?;
     let location = found.location(project, name);

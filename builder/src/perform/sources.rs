@@ -44,7 +44,7 @@ pub(super) fn with_data(
     program: Vec<u8>,
     is_data: fn(&Path) -> bool,
 ) -> Result<Artifact> {
-    let mut files = job.reported(|report| plan::sources(facts, request, &[], report))?;
+    let mut files = job.checked(|report| plan::sources(facts, request, &[], report))?;
     files.retain(|name, path| is_data(name) && !facts.has_directory(&*path));
     if files.is_empty() {
         return Ok(Artifact::Component(program));

@@ -16,7 +16,7 @@ use self::image::Layers;
 use super::inputs::Step;
 use super::tools::{execute, read};
 use super::{Job, componentize};
-use crate::diagnostics::{Error, Result};
+use crate::diagnostics::{Error, Result, warnings};
 use crate::formats::normalized;
 use crate::formats::spin::MANIFEST;
 use crate::formats::spin::app::{App, Component, Source};
@@ -39,9 +39,7 @@ impl Project<'_> {
     async fn build(&self) -> Result<Image> {
         let job = self.job;
         if self.app.has_targets {
-            (self.job.note)(
-                "Ignoring `targets` in spin.toml: a deploy checks the components' imports",
-            );
+            (self.job.note)(&warnings::spin_targets());
         }
         for component in self.app.build_order() {
             self.run_commands(component).await?;
@@ -65,8 +63,9 @@ impl Project<'_> {
         }
         let mut digests = BTreeMap::new();
         let mut selected = files::select(&self.directory, &component.table)?;
-        for warning in files::omit_env_files(&self.directory, &component.table, &mut selected) {
-            (self.job.note)(&format!("Warning: component `{}`: {warning}", component.id));
+        for file in files::omit_private(&self.directory, &component.table, &mut selected) {
+            let file = file.to_string_lossy();
+            (self.job.note)(&warnings::private_spin_file(&component.id, file.escape_debug()));
         }
         for (guest, host) in selected {
             digests.insert(guest, layers.add_file(&host)?);

@@ -8,7 +8,7 @@ use std::process::{Output, Stdio};
 use tokio::process::Command;
 
 use super::{Job, Note, transcript};
-use crate::diagnostics::{Error, Result};
+use crate::diagnostics::{Error, Result, warnings};
 
 impl Job<'_> {
     pub(super) fn command(&self, program: impl AsRef<OsStr>) -> Command {
@@ -69,7 +69,7 @@ pub(super) fn required_cache(user: &str) -> Result<PathBuf> {
 /// Stores a file in the cache. A failure only costs a later build its time.
 pub(super) fn write_cache(path: &Path, content: &[u8], note: Note) {
     if let Err(error) = write(path, content) {
-        note(&format!("Warning: {error}"));
+        note(&warnings::unwritten_cache(error));
     }
 }
 

@@ -15,14 +15,14 @@
 use std::path::{Path, PathBuf};
 
 use super::files::{Content, Selection, Selector};
-use super::follow::is_among;
+
 use super::framework::{self, Framework};
 use super::kind::App;
-use super::launch::{self, Server};
+use super::launch::Server;
 use super::packages::{Needs, Packages};
 use super::project::Project;
 use super::{Request, javascript};
-use crate::diagnostics::{Origin, Report, Result};
+use crate::diagnostics::{Origin, Report, Result, warnings};
 use crate::facts::Facts;
 
 /// Heroku runs the first that exists.
@@ -32,9 +32,6 @@ const HEROKU_SCRIPTS: [&str; 2] = ["heroku-prebuild", "heroku-cleanup"];
 const USUAL_OUTPUTS: [&str; 4] = [".next", "build", "dist", "out"];
 /// No server reads it.
 const BUILD_CACHE: &str = ".next/cache";
-/// Skep can do the work of these programs itself.
-const COMPILERS: &str =
-    "babel copyfiles cp del-cli esbuild mkdir ncc pkgroll rimraf rm shx swc tsc-alias tsup";
 
 pub(crate) struct BuildScript {
     pub(crate) name: String,
@@ -42,7 +39,6 @@ pub(crate) struct BuildScript {
     pub(crate) framework: Option<&'static Framework>,
     /// The file that can run without the script.
     pub(crate) source: Option<String>,
-    pub(crate) only_compiles: bool,
 }
 
 impl BuildScript {
@@ -69,20 +65,18 @@ impl BuildScript {
         report.choose("build script", script, &origin);
         for other in HEROKU_SCRIPTS.into_iter().filter(|it| package.script(it).is_some()) {
             let text = format!("`{other}` does not run; add its commands to `{name}`");
-            report.skip(&package.origin(&["scripts", other]), text);
+            report.unknown(&package.origin(&["scripts", other]), text, warnings::OMITTED);
         }
         let framework = framework::find(facts).filter(|(it, _)| it.entry == entry);
         if let Some((framework, origin)) = &framework {
             report.choose("framework", framework.name, origin);
         }
         let framework = framework.map(|(framework, _)| framework);
-        let only_compiles = launch::steps(facts, "", script).is_ok_and(|steps| {
-            steps.iter().all(|it| launch::has_no_effect(it) || is_among(COMPILERS, it.program()))
-        });
+
         let source = javascript::source_of(facts, entry)
             .filter(|file| framework.is_none() && !(is_output && file == entry));
         let packages = Packages::of(facts, Needs::BuiltApp, &mut Report::default());
-        Some(Self { name: name.to_owned(), packages, framework, source, only_compiles })
+        Some(Self { name: name.to_owned(), packages, framework, source })
     }
 }
 

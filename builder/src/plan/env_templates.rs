@@ -1,7 +1,7 @@
 //! Files such as `.env.example` that a JavaScript app reads. No image has their values, since people
 //! fill them with real keys.
 
-use crate::diagnostics::{Origin, Report};
+use crate::diagnostics::{Origin, Report, warnings};
 use crate::facts::Facts;
 
 pub(crate) const EXAMPLE: &str = ".env.example";
@@ -31,8 +31,7 @@ pub(super) fn warn(
     for name in
         loaded(facts, entry).into_iter().filter(|it| !private.contains(&facts.root.join(it)))
     {
-        let text = format!("it reads {name}, which no image has; mount it as a secret");
-        report.warn(&Origin::file(entry), text);
+        report.warn(&Origin::file(entry), warnings::env_file_read(name));
     }
 }
 

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | env files, credentials of tools, version control | no |
 //! | a compose file, or a secret's or env file that it names | no |
-//! | a private key | only if `.dockerignore` has `!` and its exact path |
+//! | a private key, or one with a token, key or backup of Skep's; code with one is an error | only if `.dockerignore` has `!` and its exact path |
 //! | installed packages, caches and editors' backups | no |
 //! | matched by `.dockerignore`, with Docker's rules | no |
 //! | ignored by git, and not a build's output | only if `.dockerignore` has `!` and a pattern for it |
@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::unreadable;
-use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::diagnostics::{Error, Origin, Report, Result, warnings};
 use crate::facts::{Entry, Facts, Kind};
 use crate::formats::dockerignore::Rules;
 use crate::formats::names::{self, DOCKERIGNORE, INDEX};
@@ -64,7 +64,7 @@ enum Reason {
     /// Not worth a mention.
     Clutter,
     Private(Origin),
-    Key,
+    Secret(&'static str),
     Ignored(Origin),
     Local(Origin),
 }
@@ -124,7 +124,7 @@ impl<'a> Selector<'a> {
                 let is_kept = matches!(verdict, Verdict::Keep);
                 if let Verdict::Omit(reason) = verdict {
                     unreadable::check_omitted(self.facts, &real, report)?;
-                    explain(reason, &named, &mut local, report);
+                    explain(reason, &named, &mut local, report)?;
                 } else if self.facts.has_directory(&real) {
                     let chain = [&chain, std::slice::from_ref(&real)].concat();
                     pending.push(Pending { name: name.clone(), chain });
@@ -143,9 +143,7 @@ impl<'a> Selector<'a> {
         }
         note_local(local, report);
         if let Some(failure) = &self.facts.git_failure {
-            report.note(format!(
-                "Warning: git cannot say what it ignores ({failure}); reading .gitignore instead"
-            ));
+            report.note(warnings::git_failed(failure));
         }
         Ok(entries)
     }
@@ -221,10 +219,7 @@ impl<'a> Selector<'a> {
         {
             return Verdict::Omit(reason);
         }
-        let is_key = matches!(entry.kind, Kind::File { is_key: true, .. });
-        if is_key && !self.rules.exceptions().any(|it| it == real) {
-            return Verdict::Omit(Reason::Key);
-        }
+
         let local = outputs::local_rule(self.facts, self.root, real, |it| self.rules.asks_for(it));
         let is_listed = matches!(entry.kind, Kind::Directory { names: Some(Ok(_)), .. });
         let is_searched = || {
@@ -233,7 +228,14 @@ impl<'a> Selector<'a> {
         };
         let is_kept = self.keeps_databases && is_database(real, entry);
         match local.filter(|_| self.content == Content::Sources && !is_kept) {
-            None => Verdict::Keep,
+            None => match entry.kind {
+                Kind::File { secret: Some(kind), .. }
+                    if !self.rules.exceptions().any(|it| it == real) =>
+                {
+                    Verdict::Omit(Reason::Secret(kind))
+                }
+                _ => Verdict::Keep,
+            },
             Some(_) if is_searched() => Verdict::Search,
             Some(origin) => Verdict::Omit(Reason::Local(origin.clone())),
         }
@@ -262,8 +264,13 @@ fn is_database(path: &Path, entry: &Entry) -> bool {
     is_file && names::is_database(&path.to_string_lossy())
 }
 
-fn explain(reason: Reason, path: &Path, local: &mut Vec<String>, report: &mut Report) {
-    let path = path.display();
+fn explain(
+    reason: Reason,
+    path: &Path,
+    local: &mut Vec<String>,
+    report: &mut Report,
+) -> Result<()> {
+    let (is_code, path) = (names::is_code(path), path.display());
     match reason {
         Reason::Clutter => {}
         Reason::Private(origin) => report.choose("private", path, &origin),
@@ -272,13 +279,17 @@ fn explain(reason: Reason, path: &Path, local: &mut Vec<String>, report: &mut Re
             report.choose("ignored", &path, &origin);
             local.push(path.to_string());
         }
-        Reason::Key => {
+        // Without that file, the app would be another.
+        Reason::Secret(kind) if is_code => {
+            return Err(Error::new(format!("{path} contains a secret ({kind}), which no image may have"))
+                .hint(format!("move it to a service's `secrets`; if it is an example, add `!{path}` to {DOCKERIGNORE}")));
+        }
+        Reason::Secret(kind) => {
             report.choose("private", &path, &Origin::file(path.to_string()));
-            report.note(format!(
-                "Leaving out the private key {path}: use a secret, or add `!{path}` to {DOCKERIGNORE}"
-            ));
+            report.note(warnings::private_file(kind, &path));
         }
     }
+    Ok(())
 }
 
 fn note_local(mut names: Vec<String>, report: &mut Report) {
@@ -290,10 +301,7 @@ fn note_local(mut names: Vec<String>, report: &mut Report) {
         let more = names.split_off(NAMED_MAX).len();
         names.push(format!("and {more} more"));
     }
-    report.note(format!(
-        "Leaving out what git ignores: {}. To include a path, add `!PATH` to {DOCKERIGNORE}",
-        names.join(", ")
-    ));
+    report.note(warnings::ignored_files(names.join(", ")));
 }
 
 pub(crate) fn invalid_link(link: &Path, target: &Path) -> Error {

@@ -8,15 +8,12 @@ use skep_api::site_rules::{self, SiteRules};
 
 use super::files::Selection;
 use super::site::{DIRECTORIES, Location};
-use crate::diagnostics::{Effect, Origin, Report};
+use crate::diagnostics::{Origin, Report, warnings};
 use crate::facts::Facts;
 use crate::formats::hosts::Format;
 use crate::formats::proxy::site::{Settings, Texts};
 use crate::formats::proxy::{Finding, is_listed};
 
-const FIX: &str = "protect such files in `_headers` or leave them out, and remove the setting";
-const MAY_PUBLISH: Effect =
-    Effect::risky("the site may publish files that were not public with that setting", FIX);
 /// The usual names of nginx's settings, and of their directories.
 const NGINX_STEMS: &str = "app default server site vhost";
 const NGINX_DIRECTORIES: &str = "conf.d sites-available sites-enabled";
@@ -41,7 +38,8 @@ impl PathRules {
                 _ if finding.paths.is_none() => stop(finding.clone(), report),
                 // The key must not depend on a file's name, which a bundler changes.
                 Some(file) => {
-                    let effect = MAY_PUBLISH.with_fix(format!("{FIX}; one of them is {file}"));
+                    let effect = warnings::MAY_PUBLISH
+                        .with_fix(format!("{}; one of them is {file}", warnings::PROTECT));
                     report.risk(&finding.origin, &finding.text, &finding.source, effect);
                 }
                 None => rest.push(finding.clone()),
@@ -52,7 +50,7 @@ impl PathRules {
 }
 
 pub(super) fn stop(finding: Finding, report: &mut Report) {
-    report.risk(&finding.origin, &finding.text, &finding.source, MAY_PUBLISH);
+    report.risk(&finding.origin, &finding.text, &finding.source, warnings::MAY_PUBLISH);
 }
 
 /// Whether a site serves the file at this relative path.

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | patch packages or generate code in them, also through another script | in the project, with the scripts |
 //! | only set up tools for development | in the cache, without them |
-//! | do anything else | the same, with a warning |
+//! | do anything else | the same, once the user has accepted that |
 
 use crate::facts::Facts;
 

@@ -6,7 +6,7 @@ use super::component::{self, CARGO, Commands};
 use super::project::Project;
 use super::site::{DIRECTORIES, Fallback, Site};
 use super::{framework, javascript, processes, python};
-use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::diagnostics::{Error, Origin, Report, Result, warnings};
 use crate::facts::Facts;
 use crate::formats::names::INDEX;
 use crate::formats::package::PACKAGE;
@@ -78,10 +78,7 @@ pub(super) fn decide(project: &Project<'_>, report: &mut Report) -> Found {
     let found = RULES.iter().find_map(|rule| rule(project).transpose()).transpose()?;
     if project.facts.has_file(spin::MANIFEST) && !matches!(found, Some((Kind::Spin(_), _))) {
         let target = project.request.target;
-        report.note(format!(
-            "Ignoring {}: no component has the profile `{target}`, so that target is built by itself",
-            spin::MANIFEST
-        ));
+        report.note(warnings::unused_spin_manifest(target));
     }
     Ok(found)
 }

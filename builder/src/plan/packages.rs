@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use skep_api::OrderBy;
 
 use super::install_scripts;
-use crate::diagnostics::{Origin, Report, Result};
+use crate::diagnostics::{Origin, Report, Result, warnings};
 use crate::facts::{Facts, Workspace};
 use crate::formats::names::NPM_LOCKS;
 use crate::formats::npm_lock::{self, Locked, excludes};
@@ -161,11 +161,7 @@ impl Packages {
             report.choose("packages", value, &origin(lock.unwrap_or(PACKAGE)));
         }
         for other in locks.iter().skip(1) {
-            let text = format!(
-                "it is not used, because {} decides; delete one, or set `packageManager`",
-                locks[0]
-            );
-            report.warn(&origin(other), text);
+            report.warn(&origin(other), warnings::second_lock(locks[0]));
         }
         let installed = &facts.installed;
         let record = format!("{text}{:?}{:?}{}", bytes(PACKAGE), installed.all, installed.state);
@@ -256,13 +252,7 @@ fn check_yarn_member(facts: &Facts, lock: &str, origin: &Origin, report: &mut Re
 }
 
 fn warn_unlocked(name: &str, range: &str, program: &str, origin: &Origin, report: &mut Report) {
-    report.warn(
-        origin,
-        format!(
-            "it has no {name} {range}, which {PACKAGE} requires, so that version is not locked; \
-             run `{program} install`"
-        ),
-    );
+    report.warn(origin, warnings::unlocked_package(name, range, program));
 }
 
 /// The locked packages, unless the file is invalid or does not fit package.json.
@@ -273,8 +263,7 @@ fn usable_npm_lock(
     origin: &Origin,
     report: &mut Report,
 ) -> Option<BTreeMap<String, Locked>> {
-    let invalid =
-        |error: &_| report.warn(origin, format!("it is not valid, so it is not used: {error}"));
+    let invalid = |error: &_| report.warn(origin, warnings::invalid_lock(error));
     let locked = npm_lock::parse(text).inspect_err(invalid).ok()?;
     let is_outdated = |(name, range): &(&str, &str)| {
         let paths = [member, Path::new("")].map(|it| it.join("node_modules").join(name));

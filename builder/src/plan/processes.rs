@@ -13,19 +13,12 @@ use super::launch::{self, Server, Step};
 use super::project::{Project, RELEASE, WEB};
 use super::python::Entry;
 use super::worker::Worker;
-use super::{Request, python_command};
-use crate::diagnostics::{Effect, Origin, Report};
+use super::{Request, framework, python_command};
+use crate::diagnostics::{Origin, Report, warnings};
 
 /// The service of a program that serves nothing.
 pub(super) const WORKER: &str = "worker";
-const UNUSED: Effect = Effect::new(
-    "the program runs without that setting",
-    "if it needs the setting, make it in the app's code or in the service",
-);
-const GUESSED: Effect = Effect::new(
-    "the service may be the wrong app or lack a part, because no other program of the command runs",
-    "give each program that must run its own service, with a `node` or `python` command",
-);
+
 /// A name that ends in one of these words, or has it as a part, stands for a program that keeps running.
 pub(super) const WORKER_WORDS: [&str; 7] =
     [WORKER, "clock", "scheduler", "consumer", "queue", "beat", "bot"];
@@ -75,10 +68,10 @@ impl Processes {
         let Kind::App(app) = kind else {
             for (line, origin) in lines {
                 let reason = "only a Python or JavaScript app has commands";
-                report.skip(
-                    &origin,
-                    format!("`{}` does not run: {reason}; building: {kind}", line.name),
-                );
+                let text = format!("`{}` does not run: {reason}; building: {kind}", line.name);
+                let effect =
+                    if line.name == RELEASE { warnings::NOT_RUN } else { warnings::SKIPPED };
+                report.unknown(&origin, text, effect);
             }
             return all;
         };
@@ -97,8 +90,7 @@ impl Processes {
             let is_server = file.is_some_and(|it| is_entry && facts.is_server_source(it));
             // With arguments, the same file may have another role.
             if is_server && commands.last().is_some_and(|it| it.len() == 2) {
-                let text = format!("`{}` starts a server, so it runs as `{WEB}`", line.name);
-                report.warn(origin, text);
+                report.warn(origin, warnings::renamed_server(&line.name));
                 continue;
             }
             let is_only = (is_entry && !is_server)
@@ -158,15 +150,14 @@ impl Processes {
                 _ if start.is_some_and(|it| it.is_generated) => continue,
                 _ => "does not run, because no service has its name or command".to_owned(),
             };
-            report.skip(origin, format!("`{name}` {text}"));
+            report.unknown(origin, format!("`{name}` {text}"), warnings::SKIPPED);
         }
         self.worker.iter().flat_map(|it| &it.crons).for_each(|it| it.compare(services, report));
         for Variable { name, origin, .. } in &self.variables {
             if services.iter().any(|service| service.variables.contains(name)) {
                 report.choose("variable", name, origin);
             } else {
-                let text = format!("`{name}` is not set; add it to the service's environment");
-                report.warn(origin, text);
+                report.warn(origin, warnings::unset_variable(name));
             }
         }
     }
@@ -225,17 +216,24 @@ pub(super) fn options(project: &Project<'_>, kind: &Kind, report: &mut Report) -
         match server {
             Ok(server) if is_followed(server) => {
                 let Server { skipped, unused, .. } = server;
-                skipped.iter().for_each(|it| report.skip(origin, format!("{it} does not run")));
+                if let Some(step) = skipped {
+                    report.unknown(origin, format!("{step} does not run"), warnings::SKIPPED);
+                }
                 list_unused(unused, origin, report);
                 options.clone_from(&server.options);
             }
             _ if project.target().is_some() => {
                 report.choose("replaced by the target", name, origin)
             }
-            Ok(_) => report.warn(origin, format!("`{name}` is not used; building: {kind}")),
+            Ok(_) => report.warn(origin, warnings::unused_key(name, kind)),
             Err(reason) => {
                 let text = format!("`{name}` is not understood: {reason}; building: {kind}");
-                report.list(origin, text, GUESSED);
+                // A site, a compiled project and a framework have only one program.
+                let is_open = matches!(kind, Kind::App(_)) && framework::find(facts).is_none();
+                let is_command = is_open && std::ptr::eq(found, &project.web);
+                let effect =
+                    if is_command { warnings::GUESSED_APP } else { warnings::GUESSED_KIND };
+                report.list(origin, text, effect);
             }
         }
     }
@@ -245,6 +243,10 @@ pub(super) fn options(project: &Project<'_>, kind: &Kind, report: &mut Report) -
 pub(super) fn list_unused(options: &[String], origin: &Origin, report: &mut Report) {
     let verb = if options.len() == 1 { "has" } else { "have" };
     if !options.is_empty() {
-        report.list(origin, format!("`{}` {verb} no effect in Skep", options.join("`, `")), UNUSED);
+        report.list(
+            origin,
+            format!("`{}` {verb} no effect in Skep", options.join("`, `")),
+            warnings::UNUSED_OPTION,
+        );
     }
 }

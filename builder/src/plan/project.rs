@@ -4,7 +4,7 @@ use super::kind::{App, Kind};
 use super::launch::{self, Server};
 use super::wrangler::Wrangler;
 use super::{Request, python};
-use crate::diagnostics::{Error, Origin, Report};
+use crate::diagnostics::{Error, Origin, Report, warnings};
 use crate::facts::Facts;
 use crate::formats::procfile::{self, Line, PROCFILE, Process};
 use crate::formats::script::Word;
@@ -106,22 +106,15 @@ impl Procfile {
     /// Names the lines that define no process, or that have an unusual space.
     pub(super) fn warn_of_invalid_lines(&self, consequence: &str, report: &mut Report) {
         if let Some(failure) = &self.failure {
-            report.warn(&Origin::file(PROCFILE), format!("{failure}{consequence}"));
+            report.warn(&Origin::file(PROCFILE), warnings::unread_procfile(failure, consequence));
         }
         for line in &self.lines {
             if let Some(space) = line.unusual_space {
-                let code = u32::from(space);
-                let text = format!(
-                    "U+{code:04X} is read as an ordinary space or left out, which a shell would \
-                     not do; type the line again"
-                );
-                report.warn(&self.origin(line), text);
+                let code = format!("{:04X}", u32::from(space));
+                report.warn(&self.origin(line), warnings::unusual_space(code));
             }
             if let Err(reason) = &line.process {
-                report.warn(
-                    &self.origin(line),
-                    format!("the line is not used: {reason}{consequence}"),
-                );
+                report.warn(&self.origin(line), warnings::invalid_process(reason, consequence));
             }
         }
     }
@@ -130,7 +123,7 @@ impl Procfile {
     pub(super) fn warn_of_all(&self, web: &Web, report: &mut Report) {
         self.warn_of_invalid_lines("", report);
         if let Some((Err(reason), origin)) = web {
-            report.warn(origin, format!("`{WEB}` is not understood: {reason}"));
+            report.warn(origin, warnings::unknown_web(reason));
         }
     }
 

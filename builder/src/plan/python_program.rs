@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 use super::python::{self, Entry};
 use super::requirements;
-use crate::diagnostics::{Origin, Report};
+use crate::diagnostics::{Origin, Report, warnings};
 use crate::facts::Facts;
 use crate::formats::python::{MAIN, Statement, has_word, statements};
 
@@ -120,12 +120,13 @@ pub(super) fn warn(
     };
     let work = is_found.then(|| skipped_work(facts, entry, target)).flatten();
     if let (Some(work), Some(app)) = (work, &entry.app) {
-        report.skip(
+        report.unknown(
             &work.origin,
             format!(
                 "this line does not run, because Skep imports `{app}` and serves that; if the app \
                  needs it, make the program's command the build's target, and otherwise `{app}`"
             ),
+            warnings::SKIPPED,
         );
     }
 }

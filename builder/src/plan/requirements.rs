@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::diagnostics::{Error, Origin, Report, Result, warnings};
 use crate::facts::Facts;
 use crate::formats::document::Document;
 
@@ -76,16 +76,10 @@ impl Requirements {
         };
         report.choose("packages", format!("from {name}"), &origin(name));
         for lock in found[1..].iter().filter(|other| LOCKS.contains(&other.as_str())) {
-            report.warn(
-                &origin(lock),
-                format!("its versions are not used, because {name} comes first"),
-            );
+            report.warn(&origin(lock), warnings::second_python_lock(name));
         }
         if let Some(missing) = missing_from_lock(facts, directory, name) {
-            report.warn(
-                &origin(name),
-                format!("it lacks {missing}, which the project requires; lock it again"),
-            );
+            report.warn(&origin(name), warnings::incomplete_lock(missing));
         }
         let fallback = found.iter().find(|other| !LOCKS.contains(&other.as_str())).cloned();
         let fallback = fallback.filter(|_| LOCKS[1..].contains(&name.as_str()));

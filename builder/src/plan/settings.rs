@@ -8,7 +8,7 @@ use super::component::wash::Wash;
 use super::kind::{App, Kind};
 use super::project::Project;
 use super::worker::Worker;
-use crate::diagnostics::{Origin, Report};
+use crate::diagnostics::{Origin, Report, warnings};
 use crate::facts::Facts;
 use crate::formats::normalized;
 use crate::formats::procfile::PROCFILE;
@@ -32,23 +32,20 @@ pub(super) fn check(
         wrangler.check(facts, kind, report);
     }
     if let Ok(Some(wash)) = Wash::find(facts) {
-        wash.check(facts, report);
+        wash.check(facts, !project.request.services.is_empty(), report);
         if matches!(kind, Kind::Rust) {
             wash.check_cargo(facts, report);
         }
     }
     let is_misnamed = |name: &&str| name.trim_end_matches(".txt").eq_ignore_ascii_case(PROCFILE);
     for name in facts.names("").into_iter().filter(is_misnamed).filter(|_| !facts.has(PROCFILE)) {
-        let text =
-            format!("the file is not used, because its name must be {PROCFILE}; building: {kind}");
-        report.warn(&Origin::file(name), text);
+        report.warn(&Origin::file(name), warnings::misnamed_procfile(kind));
     }
     let app = match kind {
         Kind::App(app) => app,
         Kind::Site(_) => {
             for name in OTHER_HOSTS.into_iter().filter(|name| facts.has_file(name)) {
-                let text = "its settings do not apply; put rules in `_headers` and `_redirects`";
-                report.warn(&Origin::file(name), text);
+                report.warn(&Origin::file(name), warnings::other_host());
             }
             return;
         }
@@ -63,7 +60,12 @@ pub(super) fn check(
         if site_rules::is_rule_file(&path) {
             let text = "its rules apply only to a static site or a Worker's assets, and the app \
                         may serve the file itself";
-            report.warn(&Origin::file(path), text);
+            match facts.text(&path).filter(|it| super::hosts::protects(it)) {
+                Some(rules) => {
+                    report.risk(&Origin::file(path), text, &rules, warnings::UNPROTECTED)
+                }
+                None => report.warn(&Origin::file(path), warnings::unused_rule(text)),
+            }
         }
     }
     match app {
@@ -123,7 +125,7 @@ fn compare_python(line: &str, origin: &Origin, report: &mut Report) {
         report.choose("Python", version, origin);
     } else {
         let line = skep_api::excerpt(line);
-        report.warn(origin, format!("`{line}` is not available; the app runs on Python {version}"));
+        report.warn(origin, warnings::other_python(line, version));
     }
 }
 

@@ -8,7 +8,7 @@ use skep_api::site_rules::{self, Action, Found, SiteRules};
 
 use super::files::{Content, Selection, Selector};
 use super::{Request, hosts, wrangler};
-use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::diagnostics::{Error, Origin, Report, Result, warnings};
 use crate::facts::Facts;
 use crate::formats::proxy::Finding;
 
@@ -118,7 +118,7 @@ fn omit_ignored_assets(location: Location<'_>, selection: &mut Selection, report
     let (mut rules, origin) = (GitignoreBuilder::new(""), Origin::file(file.display().to_string()));
     for line in text.lines() {
         if let Err(error) = rules.case_insensitive(true).and_then(|it| it.add_line(None, line)) {
-            report.warn(&origin, format!("a line is not used: {error}"));
+            report.list(&origin, format!("a line is not used: {error}"), warnings::UNPROTECTED);
         }
     }
     let Ok(rules) = rules.build() else { return };
@@ -199,7 +199,7 @@ fn check_rules(
                 "the file does not apply, because it is not in {}/; move it there",
                 location.name
             );
-            report.warn(&Origin::file(name), text);
+            report.warn(&Origin::file(name), warnings::unused_rule(text));
         }
         selection.extend(own.map(|path| (PathBuf::from(name), path)));
     }
@@ -213,7 +213,7 @@ fn check_rules(
             let (path, problem) = (root.join(name), "the file is neither applied nor served");
             let origin = Origin::file(path.display().to_string());
             match facts.text(&path).filter(|it| !hosts::protects(it)) {
-                Some(_) => report.warn(&origin, problem),
+                Some(_) => report.warn(&origin, warnings::unused_rule(problem)),
                 None => hosts::stop(Finding::new(origin, problem, ""), report),
             }
         }
@@ -228,7 +228,7 @@ fn check_rules(
             let origin = Origin::line(root.join(&*name).display().to_string(), line.number);
             match line.problem {
                 None => report.choose("site rule", "applies", &origin),
-                Some(problem) => report.warn(&origin, problem),
+                Some(problem) => report.warn(&origin, warnings::unused_rule(problem)),
             }
         }
     }
@@ -255,7 +255,7 @@ fn check_effects(
     {
         let text =
             "its passwords protect no file of the site; to protect a directory, write `/staff/*`";
-        report.warn(&origin(site_rules::HEADERS), text);
+        report.list(&origin(site_rules::HEADERS), text, warnings::UNPROTECTED);
     }
     // On Cloudflare, a redirect also applies to a path that has a file.
     let is_shadowing = |file: &&&str| {

@@ -10,13 +10,13 @@ use super::component::CARGO;
 use super::dockerfile::start::Launch;
 use super::files::Selection;
 use super::python::{self, Entry};
-use crate::diagnostics::{Origin, Report};
+use crate::diagnostics::{Origin, Report, warnings};
 use crate::facts::Facts;
-use crate::formats::names::{self, DOCKERIGNORE};
+use crate::formats::names;
 use crate::formats::package::PACKAGE;
 
-const NAME: &str = "sqlite";
-const DIRECTORY: &str = "/var/lib/sqlite";
+pub(super) const NAME: &str = "sqlite";
+pub(super) const DIRECTORY: &str = "/var/lib/sqlite";
 pub(super) const VARIABLE: &str = skep_api::variables::SKEP_SQLITE_DIRECTORY;
 /// A line that opens or names a database has one of these.
 const WORDS: [&str; 8] = [
@@ -115,10 +115,7 @@ pub(super) fn note_local(facts: &Facts, files: &Selection, report: &mut Report) 
         let name = name.display().to_string();
         let is_journal = name.rsplit('.').next().is_some_and(|it| it.contains('-'));
         if is_local && names::is_database(&name) && !is_journal {
-            report.note(format!(
-                "Only a new volume starts from a copy of {name}, which git ignores; \
-                 for a swarm, add `!{name}` to {DOCKERIGNORE}"
-            ));
+            report.note(warnings::copied_database(&name));
         }
     }
 }
@@ -150,16 +147,11 @@ pub(super) fn omit_local(
         let origin = Origin::file(&name);
         if creates_tables && has_volume(request) {
             report.choose("private", &name, &origin);
-            report.note(format!(
-                "Leaving out the local database {name}; to start from it, add `!{name}` to {DOCKERIGNORE}"
-            ));
+            report.note(warnings::omitted_database(&name));
             return false;
         }
-        let text = format!(
-            "this database is not committed, but goes into the image; \
-             list it in {DOCKERIGNORE}, or confirm it there with `!{name}`"
-        );
-        report.warn(&origin, text);
+        let text = "this database is not committed, but goes into the image";
+        report.list(&origin, text, warnings::LOCAL_DATABASE);
         true
     });
 }

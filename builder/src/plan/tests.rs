@@ -4,6 +4,7 @@ mod assumed;
 mod build_scripts;
 mod choices;
 mod components;
+mod dangers;
 mod dockerfiles;
 mod entry_scripts;
 mod files;

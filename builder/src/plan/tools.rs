@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::follow::is_among;
 use super::launch::{self, Step};
-use crate::diagnostics::Effect;
+use crate::diagnostics::{Effect, warnings};
 use crate::facts::Facts;
 
 /// The commands that work without further processes, with their packages.
@@ -33,7 +33,7 @@ const STAND_INS: [(&[&str], &[&str]); 2] = [
     ),
     (&["drizzle-kit", "migrate"], &["pg", "postgres", "mysql2", "better-sqlite3"]),
 ];
-const UNMIGRATED: Effect = Effect::new("the database may lack the app's tables", "");
+
 /// The commands that only turn the project's files into others, with their packages.
 const GENERATORS: [(&str, &str); 11] = [
     ("apidoc", "apidoc"),
@@ -76,17 +76,18 @@ pub(super) fn exceeds_stand_in(facts: &Facts, step: &Step) -> bool {
     })
 }
 
-/// The effect of leaving out a step, if that is a migration tool's.
-pub(super) fn advice(step: &Step) -> Option<Effect> {
+/// The effect of leaving out a step of a service's command.
+pub(super) fn effect_without(step: &Step) -> Effect {
     let changes_tables = |word: &&str| ["migrate", "db", "push"].contains(word);
     let is_tool = STAND_INS.iter().any(|it| it.0[0] == step.program());
-    (is_tool && step.texts().iter().any(changes_tables)).then(|| {
-        UNMIGRATED.with_fix(format!(
-            "run `skep port-forward DATABASE_SERVICE PORT`, and then `npx {}` on this machine, with \
-             localhost in the database's address",
-            step.shown()
-        ))
-    })
+    if !(is_tool && step.texts().iter().any(changes_tables)) {
+        return warnings::NOT_RUN;
+    }
+    warnings::UNMIGRATED.with_fix(format!(
+        "run `skep port-forward DATABASE_SERVICE PORT`, and then `npx {}` on this machine, with \
+         localhost in the database's address",
+        step.shown()
+    ))
 }
 
 /// A step before the server as `pack/development.mjs` runs it, if it only writes the server's files.

@@ -8,7 +8,7 @@ use skep_api::site_rules;
 use super::component::CARGO;
 use super::kind::{App, Kind};
 use super::{Request, requirements, wrangler};
-use crate::diagnostics::{Error, Report, Result};
+use crate::diagnostics::{Error, Report, Result, warnings};
 use crate::facts::Facts;
 use crate::formats::{names, spin};
 
@@ -58,7 +58,7 @@ pub(super) fn check_compose_files(facts: &Facts, report: &mut Report) -> Result<
         {
             return Err(error.clone());
         }
-        report.note(format!("Warning: {error}; list any secrets that it names in .dockerignore"));
+        report.note(warnings::unread_compose_file(error));
     }
     Ok(())
 }
@@ -81,7 +81,7 @@ pub(super) fn check_omitted(facts: &Facts, path: &Path, report: &mut Report) -> 
     let is_expected =
         name.starts_with(".#") || names::is_private(&name) || names::is_compose_file(&name);
     if !is_expected && !is_ignored(facts, path) {
-        report.note(format!("Warning: {error}; leaving it out"));
+        report.note(warnings::unread_file(error));
     }
     Ok(())
 }

@@ -9,11 +9,12 @@
 //! | `triggers.crons` | a scheduled job each |
 
 use serde_json::{Map, Value, json};
+use skep_api::Note;
 use skep_api::Schedule;
 
 use super::Service;
 use super::wrangler::is_variable_name;
-use crate::diagnostics::{Origin, Report};
+use crate::diagnostics::{Origin, Report, warnings};
 use crate::formats::document::Document;
 use crate::formats::normalized;
 
@@ -25,7 +26,6 @@ const SCHEDULED: &str = "scheduled";
 const HTML_HANDLINGS: [&str; 4] =
     ["auto-trailing-slash", "force-trailing-slash", "drop-trailing-slash", "none"];
 pub(super) const NOT_FOUND_HANDLINGS: [&str; 3] = ["single-page-application", "404-page", "none"];
-const NO_EFFECT: &str = "does not apply in Skep";
 
 #[derive(Default)]
 pub(super) struct Worker {
@@ -50,11 +50,7 @@ impl Cron {
         if services.iter().any(|it| it.command == *command) {
             return report.choose("scheduled job", format!("{name}: {schedule}"), origin);
         }
-        let text = format!(
-            "the cron trigger runs only in a job with the command {command:?} and \
-             `x-skep.schedule: \"{schedule}\"`"
-        );
-        report.warn(origin, text);
+        report.warn(origin, warnings::unscheduled_cron(format!("{command:?}"), schedule));
     }
 }
 
@@ -77,8 +73,8 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn warn(&mut self, keys: &[&str], text: &str) {
-        self.report.warn(&self.document.origin(keys), format!("`{}` {text}", keys.join(".")));
+    fn warn(&mut self, keys: &[&str], note: impl FnOnce(String) -> Note) {
+        self.report.warn(&self.document.origin(keys), note(keys.join(".")));
     }
 
     fn set(&mut self, name: &str, value: Value) {
@@ -90,7 +86,7 @@ impl<'a> Reader<'a> {
     fn mapping(&mut self, key: &str) -> Vec<(&'a String, &'a Value)> {
         let value = &self.document.value[key];
         if !value.is_null() && !value.is_object() {
-            self.warn(&[key], "is not used, because it is not a mapping");
+            self.warn(&[key], warnings::not_a_mapping);
         }
         value.as_object().into_iter().flatten().collect()
     }
@@ -103,7 +99,7 @@ impl<'a> Reader<'a> {
             Some((it["binding"].as_str().filter(|name| is_variable_name(name))?, it))
         }));
         if !value.is_null() && value.as_array().is_none_or(|all| all.len() != named.len()) {
-            self.warn(&[key], "must list entries with a `binding` of letters, digits and `_`");
+            self.warn(&[key], warnings::invalid_bindings);
         }
         named
     }
@@ -136,8 +132,17 @@ impl<'a> Reader<'a> {
             };
             if is_followed {
                 assets.insert(name.clone(), value.clone());
+            } else if name == "run_worker_first" {
+                // The Worker may guard its assets.
+                let text = format!("`assets.{name}` does not apply in Skep with the value {value}");
+                self.report.list(
+                    &self.document.origin(&["assets", name]),
+                    text,
+                    warnings::UNPROTECTED,
+                );
             } else {
-                self.warn(&["assets", name], &format!("{NO_EFFECT} with the value {value}"));
+                let detail = format!(" with the value {value}");
+                self.warn(&["assets", name], |key| warnings::unapplied_key(key, detail));
             }
         }
         if let Some(directory) = assets.get("directory").and_then(inside) {
@@ -181,11 +186,12 @@ impl<'a> Reader<'a> {
             self.report.choose("binding", format!("{binding}: the store {store}"), &origin);
             let directory = &entry["migrations_dir"];
             if !directory.is_null() && inside(directory).is_none() {
-                let text = format!("has migrations in {directory}, which is not in the project");
-                self.warn(&["d1_databases"], &text);
+                self.warn(&["d1_databases"], |key| warnings::outside_migrations(key, directory));
             }
             if !entry["migrations_pattern"].is_null() {
-                self.warn(&["d1_databases", "migrations_pattern"], NO_EFFECT);
+                self.warn(&["d1_databases", "migrations_pattern"], |key| {
+                    warnings::unapplied_key(key, "")
+                });
             }
             databases.push(json!({
                 "binding": binding,
@@ -202,14 +208,13 @@ impl<'a> Reader<'a> {
         for (name, value) in self.mapping("triggers") {
             let keys = ["triggers", name];
             let Some(crons) = value.as_array().filter(|_| name == "crons") else {
-                self.warn(&keys, NO_EFFECT);
+                self.warn(&keys, |key| warnings::unapplied_key(key, ""));
                 continue;
             };
             for (number, cron) in (1..).zip(crons) {
                 let Some((text, schedule)) = cron.as_str().and_then(|it| Some((it, schedule(it)?)))
                 else {
-                    let rule = "five fields, without `L`, `W` or `#`, such as `30 2 * * MON`";
-                    self.warn(&keys, &format!("has {cron}, which does not run; write {rule}"));
+                    self.warn(&keys, |key| warnings::invalid_cron(key, cron));
                     continue;
                 };
                 self.worker.crons.push(Cron {

@@ -16,7 +16,7 @@ use super::kind::{App, Kind};
 use super::processes::Variable;
 use super::site::{Fallback, Site};
 use super::worker::{self, NOT_FOUND_HANDLINGS, Worker};
-use crate::diagnostics::{Error, Origin, Report};
+use crate::diagnostics::{Error, Origin, Report, warnings};
 use crate::facts::Facts;
 use crate::formats::document::{Document, Invalid};
 use crate::formats::package::Package;
@@ -128,16 +128,12 @@ impl Wrangler {
     /// Names each setting that `kind` does not follow.
     pub(super) fn check(&self, facts: &Facts, kind: &Kind, report: &mut Report) {
         for other in FILES.into_iter().filter(|name| *name != self.name && facts.has_file(name)) {
-            let text = format!("the file is not used, because {} comes first", self.name);
-            report.warn(&Origin::file(other), text);
+            report.warn(&Origin::file(other), warnings::second_wrangler_file(self.name));
         }
         let document = match &self.document {
             Ok(document) => document,
             Err(Invalid { origin, reason }) => {
-                let text = format!(
-                    "the file is invalid ({reason}), so its settings do not apply; building: {kind}"
-                );
-                return report.warn(origin, text);
+                return report.warn(origin, warnings::invalid_wrangler_file(reason, kind));
             }
         };
         let main = self.main(facts).map(|(file, _)| App::JavaScript(file));
@@ -145,26 +141,24 @@ impl Wrangler {
         let is_worker = self.worker(kind, report).is_some();
         let is_site = matches!(kind, Kind::Site(own) if Some(own) == site.as_ref());
         for (key, value) in document.value.as_object().into_iter().flatten() {
-            let mut warn = |keys: &[&str], text: &str| {
-                report.warn(&document.origin(keys), format!("`{}` {text}", keys.join(".")));
-            };
+            let mut warn = |keys: &[&str], note| report.warn(&document.origin(keys), note);
             let members = value.as_object().into_iter().flatten();
             match (key.as_str(), kind) {
                 ("main", Kind::App(app)) if Some(app) == main.as_ref() => {}
-                ("main", _) if main.is_some() => {
-                    warn(&[key], &format!("is not used; building: {kind}"))
-                }
+                ("main", _) if main.is_some() => warn(&[key], warnings::unused_key(key, kind)),
                 ("main", _) => {
-                    warn(&[key], &format!("is not a script of the project; building: {kind}"));
+                    warn(&[key], warnings::missing_main(key, kind));
                 }
                 _ if is_worker && worker::SETTINGS.contains(&key.as_str()) => {}
                 ("assets" | "site" | "pages_build_output_dir", _) if is_site => members
                     .filter(|(name, value)| !is_site_setting(name, value))
-                    .for_each(|(name, _)| warn(&[key, name], "does not apply in Skep")),
+                    .for_each(|(name, _)| {
+                        warn(&[key, name], warnings::unapplied_key(format!("{key}.{name}"), ""))
+                    }),
                 _ if WITHOUT_EFFECT.contains(&key.as_str()) => {
                     report.choose("no effect", key, &document.origin(&[key]));
                 }
-                _ => warn(&[key], &format!("does not apply in Skep{}", consequence(key, value))),
+                _ => warn(&[key], warnings::unapplied_key(key, consequence(key, value))),
             }
         }
     }

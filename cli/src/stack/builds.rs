@@ -37,6 +37,7 @@ use self::parts::{Composer, Part, Paths, compose_ready_made, link_wash_service};
 use self::schedule::Scheduled;
 use super::files::{self, Files, Found};
 use super::push::{self, Registries};
+use super::warnings;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::{args, out};
@@ -114,7 +115,7 @@ pub(crate) fn print_plans(args: &args::Build) -> CliResult<()> {
         out::raw(format!("{}{table}", if index > 0 { "\n" } else { "" }).as_bytes())?;
         report.notes().iter().for_each(|message| out::note(message));
         if planned.is_err() || index + 1 == builds.images.len() {
-            builds.unknowns.take_text(true).iter().for_each(|text| out::note(text));
+            builds.unknowns.take_text(true).into_iter().for_each(out::warn);
         }
         planned.map_err(skep_api::Error::from)?;
     }
@@ -167,9 +168,7 @@ fn requested_stack(args: &args::Build) -> CliResult<(Found, String, &[String])> 
     for warning in &found.loaded.warnings {
         let Warning::Unsupported(keys) = warning else { continue };
         for key in keys.iter().filter(|key| key.starts_with("build.")) {
-            out::note(&format!(
-                "Ignoring {key}: builds use only `context`, `dockerfile`, `target` and `args`"
-            ));
+            out::warn(warnings::unused_build_key(key));
         }
     }
     let stack = found.project_name(None)?;
@@ -314,7 +313,7 @@ pub(super) async fn compose_images(
     stack: &str,
     purpose: Purpose<'_>,
 ) -> CliResult<()> {
-    found.unknowns.take_text(false).iter().for_each(|text| out::note(text));
+    found.unknowns.take_text(false).into_iter().for_each(out::warn);
     let (from, mut images) = (Images::Daemon(client), BTreeMap::new());
     Box::pin(compose_ready_made(from, (&mut *found, stack), Paths::Skip, &mut images)).await?;
     found.built = load_all(client, images, Unchanged::Skip, purpose).await?;
@@ -426,7 +425,7 @@ impl Builds {
             all.push(Scheduled::new(&image.name, &contexts, work));
         }
         let artifacts = schedule::run(all).await;
-        self.unknowns.take_text(false).iter().for_each(|text| out::note(text));
+        self.unknowns.take_text(false).into_iter().for_each(out::warn);
         let artifacts = artifacts?;
         Ok(self.images.iter().map(|it| it.tag.clone()).zip(artifacts).collect())
     }
@@ -469,9 +468,7 @@ fn warn_of_docker_options(service: &str, build: &Build) {
         ("network", build.network.is_empty()),
     ] {
         if !is_unset {
-            schedule::note(&format!(
-                "Ignoring build.{key} of service {service}: it applies only to Docker's builder"
-            ));
+            schedule::note(&warnings::docker_build_key(key, service));
         }
     }
 }

@@ -16,6 +16,7 @@ use skep_compose::{
 };
 use skep_wire::pb;
 
+use super::warnings;
 use crate::args::{ComposeFiles, Dialect};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
@@ -134,7 +135,7 @@ impl Found {
         let files = self.before_build(contexts);
         self.convert(stack, &self.loaded.project, &files).map_err(skep_api::Error::from)?;
         for path in files.replaced.take().iter().filter(|path| !Path::new(path).exists()) {
-            out::note(&format!("Warning: {path} is missing, so the build must create it"));
+            out::warn(warnings::missing_output(path));
         }
         Ok(())
     }

@@ -16,6 +16,7 @@ use skep_images::{HttpOptions, http_error_cause};
 use skep_wire::pb;
 
 use super::files::Found;
+use super::warnings;
 use super::{list_services, of_stack, unapplied};
 use crate::client::{Address, Client};
 use crate::error::{CliError, CliResult};
@@ -104,7 +105,7 @@ impl FrontPages {
     /// Checks the services that run, and returns the others. `ingress` is a local node's, if known.
     pub(super) async fn check(mut self, client: &Client, ingress: Option<IpAddr>) -> Self {
         let running = self.running(client).await.unwrap_or_else(|error| {
-            out::note(&format!("The front page was not checked: {}", error.message));
+            out::warn(warnings::pages_unchecked(error.message));
             self.guesses.clear();
             Vec::new()
         });
@@ -122,11 +123,11 @@ impl FrontPages {
                 Ok(None) => continue,
                 Err(error) => Err(error.message),
             };
-            let lines = match response {
+            let note = match response {
                 Ok(outcome) => warning(name, &outcome, &guesses),
-                Err(reason) => vec![format!("The front page of {name} was not checked: {reason}")],
+                Err(reason) => Some(warnings::page_unchecked(name, reason)),
             };
-            lines.iter().for_each(|line| out::note(line));
+            note.into_iter().for_each(out::warn);
         }
         self
     }
@@ -330,22 +331,20 @@ fn own_files(html: &str, url: &str, host: &str) -> Vec<(String, String)> {
     all
 }
 
-/// Empty unless the page lacks its files, fails, or is missing although the entry point is a guess.
-fn warning(service: &str, outcome: &Outcome, guesses: &Guesses) -> Vec<String> {
+/// `None` unless the page lacks its files, fails, or is missing although the entry point is a guess.
+fn warning(service: &str, outcome: &Outcome, guesses: &Guesses) -> Option<skep_api::Note> {
     let Outcome { path, status, faults } = outcome;
     if !faults.is_empty() {
-        let mut lines =
-            vec![format!("Warning: {service} runs, but its page {path} lacks styles or scripts")];
-        lines.extend(faults.iter().map(|fault| format!("  {fault}")));
+        let mut lines = Vec::from_iter(faults.iter().map(|fault| format!("  {fault}")));
         lines.extend(guesses.skipped.iter().map(|step| format!("  Left out: {step}")));
         lines.push(
             "  If a web server had those files, serve them with `x-skep.static_files`".to_owned(),
         );
-        return lines;
+        return Some(warnings::page_lacks_files(service, path, lines.join("\n")));
     } else if *status < 500 && (*status != 404 || guesses.are_none()) {
-        return Vec::new();
+        return None;
     }
-    let mut lines = vec![format!("Warning: {service} runs, but `GET {path}` returns {status}")];
+    let mut lines = Vec::new();
     if let Some(entry) = &guesses.entry {
         lines.push(format!("  Guessed: {entry}"));
         lines.push(match guesses.alternatives.join("`, `").as_str() {
@@ -360,7 +359,7 @@ fn warning(service: &str, outcome: &Outcome, guesses: &Guesses) -> Vec<String> {
         404 => "  If the app has no such page, ignore this".to_owned(),
         _ => "  The service's log may have the cause".to_owned(),
     });
-    lines
+    Some(warnings::page_fails(service, path, status, lines.join("\n")))
 }
 
 #[cfg(test)]
@@ -391,7 +390,7 @@ mod tests {
             [(guessed, &[404, 500, 503][..]), (Guesses::default(), &[500, 503])]
         {
             statuses.retain(|&status| {
-                !warning("web", &Outcome { status, ..Outcome::default() }, &guesses).is_empty()
+                warning("web", &Outcome { status, ..Outcome::default() }, &guesses).is_some()
             });
             assert_eq!(statuses, expected);
         }

@@ -13,11 +13,13 @@ mod continuity;
 pub(crate) mod down;
 mod external;
 mod localhost;
+mod moved;
 mod node;
 mod override_file;
 mod show;
 mod status;
 mod variables;
+mod warnings;
 mod watch;
 
 use std::fs::File;
@@ -27,7 +29,7 @@ use std::path::{Path, PathBuf, absolute};
 
 use skep_api::{RoutePorts, Service, Time};
 use skep_build::stack::override_file::{host_ports, http_port};
-use skep_build::stack::{context, single_node};
+use skep_build::stack::{context, given, single_node};
 use skep_wire::pb;
 
 use self::external::Supplied;
@@ -61,9 +63,7 @@ pub(crate) fn run(connect: &Connect, args: &args::Up) -> CliResult<()> {
         return node::serve(&Project::at(state.clone()));
     }
     if !connect.hosts.is_empty() || connect.context.as_ref().is_some_and(|name| name != "up") {
-        out::note(
-            "`skep up` ignores the selected daemon; `skep stack deploy --build` deploys to it",
-        );
+        out::warn(warnings::other_daemon());
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
@@ -103,7 +103,7 @@ async fn start(args: &args::Up, session: &mut Session) -> CliResult<()> {
         Some(watcher) => load_when_valid(&args.files, watcher).await,
         None => files::load_for_up(&override_file::added_to(&args.files))?,
     };
-    let (project, wanted) = prepare(args, &found)?;
+    let (project, wanted) = prepare(args, &found).await?;
     let stack = wanted.stack.clone();
     let listeners = listeners(&wanted.flags);
     session.lock = Some(project.lock(Lock::Session)?);
@@ -124,6 +124,7 @@ async fn start(args: &args::Up, session: &mut Session) -> CliResult<()> {
     let (supplied, host_ports) = (&supplied, &args.node.allow_host_port[..]);
     let has_dialect = args.files.compat.is_some();
     let deployer = Deployer {
+        project: &project,
         client: &client,
         stack: &stack,
         supplied,
@@ -163,14 +164,15 @@ async fn with_component(args: &args::Up) -> Box<args::Up> {
 }
 
 /// Creates the project's state directory, and describes the node that it needs.
-fn prepare(args: &args::Up, found: &Found) -> CliResult<(Project, Record)> {
+async fn prepare(args: &args::Up, found: &Found) -> CliResult<(Project, Record)> {
     let stack = found.project_name(args.stack.as_deref())?;
     check_name(&stack).map_err(|error| error.hint("add `name:` to the compose file"))?;
     if args.stack.is_some() && found.loaded.project.services.contains_key(&stack) {
-        out::note(&format!("{stack} is taken as the stack's name; `skep up` starts all services"));
+        out::warn(warnings::service_as_name(&stack));
     }
     let directory = Path::new(&found.dir).canonicalize()?;
     let project = Project::new(&directory, &stack)?;
+    Box::pin(moved::take_over(&project, &stack)).await?;
     project.create()?;
     let mut flags = args.node.clone();
     flags.http_port = flags.http_port.or_else(|| http_port(&found.loaded.project));
@@ -220,6 +222,7 @@ fn listeners(flags: &args::NodeFlags) -> Listeners {
 
 #[derive(Clone, Copy)]
 struct Deployer<'a> {
+    project: &'a Project,
     client: &'a Client,
     stack: &'a str,
     supplied: &'a Supplied,
@@ -280,6 +283,8 @@ impl Deployer<'_> {
         variables::inherit(found)?;
         // Before the build, which may take minutes.
         Box::pin(survey(client, stack).check(found)).await?;
+        // A node that stops removes its services.
+        Box::pin(super::given::check(client, found, stack, true, self.project.given())).await?;
         supplied.apply(client, &found.loaded.project).await?;
         Box::pin(builds::services(client, found, stack, edited, builds::Purpose::Deploy(stack)))
             .await?;
@@ -287,16 +292,17 @@ impl Deployer<'_> {
             out::note(warning.to_string().trim_end_matches('\n'));
         }
         if !matches!(found.loaded.project.expires(), Ok(None)) {
-            out::note("Ignoring x-skep.expires: the stack runs until you stop it");
+            out::warn(warnings::no_expiry());
         }
         localhost::connect(found, self.host_ports);
         let mut spec = found.spec(stack, registry_auth::for_image)?;
         for service in &mut spec.services {
             for setting in single_node::adapt(service) {
-                out::note(&format!("Ignoring {setting} of {}: there is one node", service.name));
+                out::warn(warnings::one_node(setting, &service.name));
             }
         }
         let before = list_services(client, stack).await?;
+        let gives = Vec::from_iter(spec.services.iter().flat_map(|it| given::of(stack, it)));
         if !(self.has_dialect || found.is_generated) {
             continuity::check(found, stack, &before, &spec.services)?;
         }
@@ -309,6 +315,7 @@ impl Deployer<'_> {
         let pages = Box::pin(FrontPages::before_deploy(client, found, stack)).await?;
         let done = Box::pin(super::deploy::send(client, request)).await;
         let done = done.map_err(|status| found.refusal(stack, &status))?;
+        self.project.save_given(&gives)?;
         // A project's `.env` lies among its files on this machine too, and the user cannot move it.
         let is_as_local = found.is_generated && self.ingress.is_loopback();
         let is_shown = |it: &&String| !(is_as_local && it.contains("` lies inside `/`, "));

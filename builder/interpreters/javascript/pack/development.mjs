@@ -13,6 +13,12 @@ import { home } from "../loader/paths.mjs";
 /** A tool whose settings make it watch its files would never end. */
 const GENERATOR_MS_MAX = 15 * 60 * 1000;
 
+/**
+ * A warning that stops the build. Skep's `diagnostics/warnings.rs` declares each kind.
+ * @param {"omitted" | "no-metadata"} kind @param {string} text
+ */
+export const danger = (kind, text) => `${kind}\t${text}`;
+
 /** Ends without a result, on which Skep installs all packages and runs this again. @param {Job} job */
 function ask(job) {
   if (job.mayAsk) process.exit(0);
@@ -36,7 +42,7 @@ export function generate(job, tree) {
       .find(fs.existsSync);
     if (!program) {
       ask(job);
-      return [`\`${command}\` does not run, because no package has that command`];
+      return [danger("omitted", `\`${command}\` does not run, because no package has it`)];
     }
     console.error(`Running \`${command}\``);
     const isLinked = !fs.existsSync(link);
@@ -52,6 +58,6 @@ export function generate(job, tree) {
     // It may have missed a plugin.
     ask(job);
     const cause = error?.message ?? signal ?? `status ${status}`;
-    return [`\`${command}\` failed (${cause}), so the image may lack its files`];
+    return [danger("omitted", `\`${command}\` failed (${cause})`)];
   });
 }

@@ -8,7 +8,7 @@ import { home, isPackaged } from "../loader/paths.mjs";
 import { isPath, resolve } from "../loader/resolve.mjs";
 import { exportedNames, withoutPreamble } from "../loader/syntax.mjs";
 import { Decorators } from "./decorators.mjs";
-import { askFor } from "./development.mjs";
+import { askFor, danger } from "./development.mjs";
 import { compileFile, parseCommonJs } from "./module.mjs";
 import { isProvided, isScript, isTool } from "./names.mjs";
 import { aliasOf, esbuild } from "./typescript.mjs";
@@ -52,7 +52,7 @@ export class Sources {
     this.decorators = new Decorators(tree, () => {
       askFor(job, tree, "typescript");
       this.warnings.add(
-        "`emitDecoratorMetadata` has no effect; add typescript 6 or earlier to `devDependencies` in package.json",
+        danger("no-metadata", "`emitDecoratorMetadata` has no effect without TypeScript"),
       );
     });
   }

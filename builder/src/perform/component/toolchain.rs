@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::diagnostics::warnings;
 use crate::facts::Facts;
 use crate::perform::{Job, cargo};
 use crate::plan::component::wit;
@@ -29,7 +30,7 @@ pub(in crate::perform) async fn fetch_wit(job: &Job<'_>, facts: &Facts) {
     (job.note)(&format!("Fetching wit/deps with `{line}`"));
     let status = job.command(program(line)).args(line.split(' ').skip(1)).status().await;
     if !status.is_ok_and(|status| status.success()) {
-        (job.note)(&format!("Warning: `{line}` failed; building without it"));
+        (job.note)(&warnings::wit_not_fetched(line));
     }
 }
 

@@ -16,7 +16,7 @@ use skep_images::{interfaces_of, labels_of};
 use wac_graph::types::are_semver_compatible;
 
 use super::Loaded;
-use crate::diagnostics::{Error, Result};
+use crate::diagnostics::{Error, Result, warnings};
 use crate::facts::{Facts, Purpose};
 use crate::formats::digest_of;
 use crate::perform::cargo::members;
@@ -129,9 +129,7 @@ impl Siblings {
         self.has_workspace = true;
         let manifests = members::libraries(job).await;
         if manifests.len() > SIBLINGS_MAX {
-            return (job.note)(&format!(
-                "Warning: the workspace has over {SIBLINGS_MAX} libraries, so {import} is not sought; list its library under `x-skep.libraries`"
-            ));
+            return (job.note)(&warnings::too_many_libraries(SIBLINGS_MAX, import));
         } else if !manifests.is_empty() {
             job.inform(&format!("Building the workspace's other components, to find {import}"));
         }

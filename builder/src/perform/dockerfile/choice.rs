@@ -10,7 +10,7 @@ use skep_api::CollectMap;
 
 use super::prebuilt::add_modules;
 use super::{Docker, Prepared};
-use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::diagnostics::{Error, Origin, Report, Result, warnings};
 use crate::facts::{Facts, Purpose};
 use crate::formats::decode;
 use crate::formats::dockerfile::{self, DOCKERFILE};
@@ -20,8 +20,7 @@ use crate::perform::tools::read;
 use crate::perform::{Job, Surveyed};
 use crate::plan::dockerfile::assumed::{self, Assumed};
 use crate::plan::dockerfile::choice::{
-    ABANDONED, DOCKERFILE_ARGUMENT, KEEP_BUILD, MOVES_DATA, UNUSED, is_final, is_project, is_site,
-    precedence,
+    DOCKERFILE_ARGUMENT, KEEP_BUILD, is_final, is_project, is_site, precedence,
 };
 use crate::plan::dockerfile::files::{self, Context};
 use crate::plan::dockerfile::{Layout, MOUNTS_ARGUMENT, check_fallback};
@@ -148,11 +147,14 @@ impl<'a> Job<'a> {
             check_fallback(context, facts, self.target, self.instructions(name), service, report)
                 .map_err(|it| if it.message == error.message { it } else { it.within(&error) })?;
         if is_by_rule {
-            report.note(format!("Building {} without its Dockerfile: {error}", self.name));
+            report.note(warnings::without_dockerfile(self.name, error));
         } else {
-            let had_it = service.is_some_and(|it| it.had_dockerfile);
-            let text = format!("it is not used: {error}");
-            report.unknown(&Origin::file(name), text, if had_it { ABANDONED } else { UNUSED });
+            let effect = match (service.is_some_and(|it| it.had_dockerfile), &rules) {
+                (true, _) => warnings::ABANDONED,
+                (false, Some(_)) => warnings::CHECKED_DOCKERFILE,
+                (false, None) => warnings::UNUSED_DOCKERFILE,
+            };
+            report.unknown(&Origin::file(name), format!("it is not used: {error}"), effect);
         }
         Ok(rules)
     }
@@ -172,12 +174,7 @@ impl<'a> Job<'a> {
         match self.dockerfile_argument() {
             Some("ignore") => Ok(false),
             Some(KEEP_BUILD) if self.check_project().is_ok() => {
-                report.note(format!(
-                    "Building {} without its Dockerfile, like its last image, because other paths and \
-                     variables could hide its data. To choose, set the build argument \
-                     {DOCKERFILE_ARGUMENT} to `follow` or `ignore`",
-                    self.name
-                ));
+                report.note(warnings::kept_without_dockerfile(self.name));
                 Ok(false)
             }
             None | Some("follow" | KEEP_BUILD) => Ok(true),
@@ -256,7 +253,7 @@ impl<'a> Job<'a> {
         });
         match stranded.or(sqlite.filter(|_| layout.home != crate::plan::dockerfile::HOME)) {
             Some(text) if self.dockerfile_argument() == Some("follow") => {
-                report.unknown(&layout.origin, text, MOVES_DATA);
+                report.unknown(&layout.origin, text, warnings::MOVES_DATA);
             }
             Some(text) if is_project(facts, self.target) => return Err(Error::new(text)),
             _ => {}

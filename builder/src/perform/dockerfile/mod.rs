@@ -21,7 +21,7 @@ use super::interpreted::cache::{Access, Lock};
 use super::npm::Calls;
 use super::tools::write;
 use super::{Artifact, BuildFiles, Job, Surveyed, component_archive};
-use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::diagnostics::{Error, Origin, Report, Result, warnings};
 use crate::facts::{Facts, Purpose};
 use crate::formats::dockerfile::DOCKERFILE;
 use crate::plan::dockerfile::files::{Context, Source};
@@ -119,12 +119,8 @@ impl Job<'_> {
         let start = start::decide(context, layout, facts, &service, report)?;
         let command = start.launch.command.join(" ");
         if service.name.is_empty() && layout.base != Base::Compiled && !command.is_empty() {
-            let text =
-                format!("its command is not a server's, so a service must state it: `{command}`");
-            report.warn(
-                &Origin::file(if start.is_in_place { self.name } else { context.name }),
-                text,
-            );
+            let origin = Origin::file(if start.is_in_place { self.name } else { context.name });
+            report.warn(&origin, warnings::unstated_command(command));
         }
         variables.extend(for_tools(&start.moved).into_iter().filter(|_| start.moves_script));
         Ok(start)

@@ -11,7 +11,7 @@ use skep_api::CollectMap;
 
 use super::tree::{self, Trees};
 use super::{Docker, IMAGE};
-use crate::diagnostics::{Error, Report, Result};
+use crate::diagnostics::{Error, Report, Result, warnings};
 use crate::facts::{Facts, Purpose};
 use crate::formats::decode;
 use crate::formats::dockerfile::Instruction;
@@ -154,7 +154,7 @@ impl Stages {
         let docker = Docker { calls: Some(&calls), ..job.docker };
         let job = Job { context: &directory, variables: &variables, docker, ..*job };
         let facts = Facts::read(&directory, Purpose::Build, &scope::of_project(""))?;
-        let packages = job.reported(|report| Packages::checked(&facts, Needs::Build, report))?;
+        let packages = job.checked(|report| Packages::checked(&facts, Needs::Build, report))?;
         job.announce_as(&format!("the script `{}` ({})", script.name, script.origin));
         npm::build(&job, &script.name, &packages).await?;
         self.trees
@@ -219,8 +219,7 @@ impl LastStage<'_> {
                 "the last stage lacks {}, so the image has its build stage's files",
                 app.entry
             );
-            job.reported(|report| report.skip(&script.origin, text));
-            return Ok(());
+            return job.list(&script.origin, text, warnings::BUILD_STAGE);
         } else {
             tree::clear(copy)?;
             project.all(&app.server, is_moved)

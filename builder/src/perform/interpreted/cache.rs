@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::diagnostics::{Error, Result};
+use crate::diagnostics::{Error, Result, warnings};
 use crate::formats::digest_of;
 use crate::perform::tools::{remove_directory, required_cache};
 use crate::perform::{Note, transcript};
@@ -54,12 +54,7 @@ impl Lock {
 
     /// Locks any path, with a file in the cache. Without a usable cache, the build warns and goes on.
     pub(crate) async fn of(path: &Path, access: Access, subject: &str, note: Note) -> Option<Self> {
-        let warn = |error: &Error| {
-            note(&format!(
-                "Warning: {error}; run no other build of {subject} meanwhile, \
-                 or set XDG_CACHE_HOME to a writable directory"
-            ));
-        };
+        let warn = |error: &Error| note(&warnings::unlocked_cache(error, subject));
         Self::wait_for(path, access, subject, note).await.inspect_err(warn).ok()
     }
 

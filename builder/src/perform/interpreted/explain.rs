@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use super::versions::Versions;
 use super::{CACHE, Interpreter, JAVASCRIPT, PYTHON, javascript, python};
-use crate::diagnostics::{Origin, Report, Result};
+use crate::diagnostics::{Origin, Report, Result, warnings};
 use crate::facts::Facts;
 use crate::formats::package::PACKAGE;
 use crate::perform::Job;
@@ -54,7 +54,7 @@ fn interpreter(interpreter: Interpreter, report: &mut Report) -> Result<PathBuf>
 /// A row has a subject, a tab and a value.
 fn add(rows: Result<String>, origin: &Origin, report: &mut Report) {
     if let Err(error) = &rows {
-        report.warn(origin, format!("the plan lacks the native packages: {error}"));
+        report.warn(origin, warnings::incomplete_plan(error));
     }
     for (subject, value) in rows.unwrap_or_default().lines().filter_map(|it| it.split_once('\t')) {
         report.choose(subject, value, origin);

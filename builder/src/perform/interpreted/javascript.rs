@@ -55,8 +55,11 @@ pub(super) fn add_variable_names(app: &JavaScriptApp, project: &Path, copy: &Pat
     write_unsynced(&to, only_names(&decode(&read(&from)?)))
 }
 
-/// A function that compiles the app, and returns the directory of its packages, which resolve from `installed`.
-/// With `may_ask`, the result is `None` if the app needs `devDependencies` that are not there.
+/// Begins a line with a warning in the output of [`pack`].
+pub(super) const WARNING: &str = "warning\t";
+
+/// A function that compiles the app. Its output ends with the directory of its packages, which resolve from `installed`.
+/// With `may_ask`, the output is empty if the app needs `devDependencies` that are not there.
 pub(super) fn pack(
     app: &JavaScriptApp,
     built: &Built,
@@ -65,7 +68,7 @@ pub(super) fn pack(
     cache: &Path,
     unchanged: Unchanged,
     may_ask: bool,
-) -> impl FnOnce() -> Result<Option<PathBuf>> + use<> {
+) -> impl FnOnce() -> Result<String> + use<> {
     let script = app.build.as_ref();
     let environment = script.and_then(|it| it.framework).map_or(&[][..], |it| it.environment);
     let is_complete = built.complete.is_some();
@@ -102,7 +105,7 @@ pub(super) fn pack(
     node.envs(app.variables.iter().filter(|it| it.0 != "NODE_OPTIONS"));
     node.arg("pack.mjs").arg(job.to_string()).stdout(Stdio::piped());
     let purpose = format!("compile {}", built.entry);
-    move || Ok(run(&mut node, &purpose)?.lines().next_back().map(PathBuf::from))
+    move || run(&mut node, &purpose)
 }
 
 /// The rows of a plan about the app's native addons. This needs none of the interpreter's tools.

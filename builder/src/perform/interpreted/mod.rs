@@ -37,7 +37,7 @@ use self::versions::Versions;
 use super::dockerfile::Placement;
 use super::tools::{read, remove_directory, required_cache, write};
 use super::{Artifact, Job, Note, Unchanged, archive, npm, sources, transcript};
-use crate::diagnostics::{Error, Guesses, Result};
+use crate::diagnostics::{Error, Guesses, Result, warnings};
 use crate::facts::Facts;
 use crate::formats::digest_of;
 use crate::plan::dockerfile::start::relocate;
@@ -188,10 +188,11 @@ pub(super) async fn python(
     let usual = PYTHON.prepare(&directory, note).await?;
     job.files.announce_interpreter(&usual, true);
     let cache = directory.join(CACHE);
-    let (deps, app) = blocking(move || {
+    let ((deps, said), app) = blocking(move || {
         Ok((python::prepare(&project, &app, &cache, versions, unchanged, note)?, app))
     })
     .await?;
+    job.relay(said.lines(), warnings::of_python)?;
     job.files.withdraw_guess();
     let component = python::own_interpreter(&deps).unwrap_or(usual);
     job.files.announce_interpreter(&component, false);
@@ -255,8 +256,13 @@ pub(super) async fn javascript(
             if installed.starts_with(&cache) { &installed } else { &app.packages.directory };
         let lock = npm::lock_packages(job, place, access).await;
         let packing = javascript::pack(&app, &built, home, &installed, &cache, unchanged, may_ask);
-        match blocking(packing).await? {
-            Some(deps) => break deps,
+        let output = blocking(packing).await?;
+        match output.lines().next_back() {
+            Some(deps) => {
+                let said = output.lines().filter_map(|it| it.strip_prefix(javascript::WARNING));
+                job.relay(said, warnings::of_javascript)?;
+                break PathBuf::from(deps);
+            }
             None if may_ask => may_ask = false,
             None => return Err(Error::new(format!("cannot compile {}: no result", built.entry))),
         }
@@ -295,10 +301,7 @@ fn ignore_arguments(job: &Job<'_>) {
     if job.docker.placement.is_some() {
         return;
     }
-    let name = job.name;
-    (job.note)(&format!(
-        "Ignoring build.args of {name}: the app reads `environment` when it starts"
-    ));
+    (job.note)(&warnings::ignored_arguments(job.name));
 }
 
 async fn blocking<T: Send + 'static>(

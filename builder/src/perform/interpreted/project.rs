@@ -10,7 +10,7 @@ use skep_api::map_of;
 
 use super::python::{self, WARNINGS};
 use super::{Job, cache};
-use crate::diagnostics::Result;
+use crate::diagnostics::{Result, warnings};
 use crate::formats::gettext;
 use crate::perform::Note;
 use crate::perform::tools::{read, write, write_unsynced};
@@ -27,16 +27,16 @@ pub(super) fn compile_translations(
     sources: &Path,
     note: Note,
 ) -> Result<Vec<String>> {
-    let mut warnings = Vec::new();
+    let mut failures = Vec::new();
     for name in &app.translations {
         let path = sources.join(name).with_extension("mo");
         match gettext::compile(&read(&sources.join(name))?) {
             Ok(bytes) => write_unsynced(&path, bytes)?,
-            Err(reason) => warnings.push(format!("{} is not compiled: {reason}", name.display())),
+            Err(reason) => failures.push(format!("{} is not compiled: {reason}", name.display())),
         }
     }
-    warnings.iter().for_each(|warning| note(&format!("WARNING: {warning}")));
-    Ok(warnings)
+    failures.iter().for_each(|it| note(&warnings::of_python(it)));
+    Ok(failures)
 }
 
 /// What the steps depend on, besides the files.
@@ -92,10 +92,8 @@ impl Steps {
         write(&path, request.to_string().as_bytes())?;
         python::build_project(work.path())?;
         let result = PathBuf::from(fs::read_to_string(work.path().join("result.txt"))?);
-        let warnings = fs::read_to_string(result.join(WARNINGS))?;
-        for warning in warnings.lines() {
-            note(&format!("WARNING: {warning}"));
-        }
-        Ok((result.join("deps"), warnings.lines().map(str::to_owned).collect()))
+        let failures = fs::read_to_string(result.join(WARNINGS))?;
+        failures.lines().for_each(|it| note(&warnings::of_python(it)));
+        Ok((result.join("deps"), failures.lines().map(str::to_owned).collect()))
     }
 }

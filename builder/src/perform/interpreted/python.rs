@@ -50,7 +50,7 @@ pub(super) fn fill_share(work: &Path) -> Result<()> {
     run(&mut step(work, "share"), "packages of a release")
 }
 
-/// Installs the dependencies unless they are cached, and returns the app's directory with them.
+/// Installs the dependencies unless they are cached, and returns the app's directory with them, and their warnings.
 pub(super) fn prepare(
     project: &Path,
     app: &PythonApp,
@@ -58,7 +58,7 @@ pub(super) fn prepare(
     versions: Versions,
     unchanged: Unchanged,
     note: Note,
-) -> Result<PathBuf> {
+) -> Result<(PathBuf, String)> {
     let Requirements { directory, manifest, .. } = &app.requirements;
     let directory: PathBuf = project.join(directory).components().collect();
     let stated = if versions == Versions::Ask { Versions::Unset } else { versions };
@@ -98,10 +98,7 @@ pub(super) fn prepare(
         write_unsynced(&work.path().join("out").join(ID), &id[..16])?;
         cache::commit(&work.path().join("out"), &installed)?;
     }
-    for warning in fs::read_to_string(installed.join(WARNINGS))?.lines() {
-        note(&format!("WARNING: {warning}"));
-    }
-    with_settings(cache, &settings(app))
+    Ok((with_settings(cache, &settings(app))?, fs::read_to_string(installed.join(WARNINGS))?))
 }
 
 /// What the interpreter reads from `/deps/skep-app.json`.

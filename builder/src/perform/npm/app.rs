@@ -10,7 +10,7 @@ use tokio::process::Command;
 
 use super::manager::{INSTALL, Runner};
 use super::{calls, install};
-use crate::diagnostics::{Error, Result};
+use crate::diagnostics::{Error, Result, warnings};
 use crate::facts::{Facts, Purpose};
 use crate::formats::package::PACKAGE;
 use crate::perform::inputs::Step;
@@ -64,7 +64,8 @@ pub(crate) async fn build_app(
     let (error, source) = match (entry, &script.source) {
         (Ok(entry), _) => return collect(job, request, &facts, app, script, entry),
         (Err(error), None) => return Err(error),
-        (Err(error), Some(source)) if has_run.get() && !script.only_compiles => {
+        (Err(error), _) if error.acceptance.is_some() => return Err(error),
+        (Err(error), Some(source)) if has_run.get() => {
             return Err(error.hint(format!(
                 "correct the script `{}`; to deploy without it, set `build.target` or --target to \
                  `js:{source}`",
@@ -73,7 +74,8 @@ pub(crate) async fn build_app(
         }
         (Err(error), Some(source)) => (error, source),
     };
-    (job.note)(&format!("Warning: {}; running {source} without that build", error.message));
+    let text = format!("{}; running {source} without that build", error.message);
+    job.list(&facts.package.origin(&["scripts", &script.name]), text, warnings::UNBUILT)?;
     Ok(Built::of_sources(copy_sources(job, request, &facts, &[])?, source))
 }
 
@@ -85,7 +87,7 @@ async fn run(
     has_run: &Cell<bool>,
 ) -> Result<()> {
     let runner = install::for_build(job, &script.packages).await?;
-    calls::generate(job, &runner).await;
+    calls::generate(job, &runner).await?;
     let (command, shown) = calls::script(job, &runner, &script.name).await;
     let written = || {
         let facts = Facts::read(job.context, Purpose::Build, &scope::top_level);
@@ -175,8 +177,7 @@ fn collect(
         let wants =
             |own: &Facts, path: &Path| own.root.join(path) != cache && scope::whole(own, path);
         let own = Facts::read(&facts.root.join(from), Purpose::Build, &wants)?;
-        let files =
-            job.reported(|report| build_script::select_output(facts, &own, request, report));
+        let files = job.checked(|report| build_script::select_output(facts, &own, request, report));
         sources::copy_to(&own, &files?, to)
     };
     let framework = script.framework.and_then(|it| Some((it, it.complete?)));
@@ -224,7 +225,7 @@ fn copy_sources(
     facts: &Facts,
     outputs: &[PathBuf],
 ) -> Result<TempDir> {
-    let files = job.reported(|report| plan::sources(facts, request, outputs, report))?;
+    let files = job.checked(|report| plan::sources(facts, request, outputs, report))?;
     job.files.add_inputs(sources::inputs(job.context, job.context, &files));
     sources::copy(facts, &files)
 }

@@ -9,7 +9,7 @@ use tokio::process::Command;
 
 use super::install;
 use super::manager::{INSTALL, Runner};
-use crate::diagnostics::{Report, Result};
+use crate::diagnostics::{Report, Result, warnings};
 use crate::facts::Facts;
 use crate::formats::normalized;
 use crate::formats::package::PACKAGE;
@@ -95,9 +95,9 @@ pub(super) async fn script(job: &Job<'_>, runner: &Runner, name: &str) -> (Comma
     (command, format!("`{program} {}`", words.join(" ")))
 }
 
-/// Runs the generators. After a failure, the app may still have a client among its sources.
-pub(super) async fn generate(job: &Job<'_>, runner: &Runner) {
-    let (Some(calls), mut done) = (job.docker.calls, BTreeSet::new()) else { return };
+/// Runs the generators. The user may accept a failure, if the app has a client among its sources.
+pub(super) async fn generate(job: &Job<'_>, runner: &Runner) -> Result<()> {
+    let (Some(calls), mut done) = (job.docker.calls, BTreeSet::new()) else { return Ok(()) };
     for script in &calls.generators {
         if !done.insert((calls.directory(job, script), &script.arguments)) {
             continue;
@@ -113,8 +113,9 @@ pub(super) async fn generate(job: &Job<'_>, runner: &Runner) {
             Err(error) => error,
         };
         let text = format!("the app may lack Prisma's client: {}", error.message);
-        job.reported(|report| report.skip(origin, text));
+        job.list(origin, text, warnings::OMITTED)?;
     }
+    Ok(())
 }
 
 /// For an app without a build script. Returns whether it has generators, and so its packages now.
@@ -123,7 +124,7 @@ pub(crate) async fn install_and_generate(job: &Job<'_>, facts: &Facts) -> Result
         return Ok(false);
     }
     let packages = Packages::of(facts, Needs::BuiltApp, &mut Report::default());
-    generate(job, &install::for_build(job, &packages).await?).await;
+    generate(job, &install::for_build(job, &packages).await?).await?;
     Ok(true)
 }
 

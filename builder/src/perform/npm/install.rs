@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::manager::{Place, Runner};
-use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::diagnostics::{Error, Origin, Report, Result, warnings};
 use crate::facts::{Facts, INCOMPLETE, Purpose, RECORD};
 use crate::formats::digest_of;
 use crate::formats::package::PACKAGE;
@@ -42,8 +42,12 @@ fn is_due(job: &Job<'_>, packages: &Packages) -> bool {
 pub(super) async fn for_build(job: &Job<'_>, packages: &Packages) -> Result<Runner> {
     let is_due = is_due(job, packages);
     let Some(runner) = Runner::find(job, &packages.manager, &packages.directory).await else {
-        if is_due {
-            (job.note)(&format!("Warning: {}", unavailable(packages).message));
+        let reason = unavailable(packages).message;
+        match packages.lock.filter(|_| matches!(packages.state, State::Missing | State::Different))
+        {
+            Some(lock) => job.list(&Origin::file(lock), reason, warnings::UNLOCKED)?,
+            None if is_due => (job.note)(&warnings::unchecked_packages(reason)),
+            None => {}
         }
         if packages.state == State::Missing {
             (job.note)("Installing the versions in package.json with npm instead");
@@ -78,7 +82,7 @@ pub(crate) async fn for_app(job: &Job<'_>, packages: &Packages, cache: &Path) ->
 /// The same with its `devDependencies`. After a failure, the app may still work without them.
 pub(crate) async fn for_development(job: &Job<'_>, facts: &Facts, cache: &Path) -> Option<PathBuf> {
     let packages = Packages::of(facts, Needs::BuiltApp, &mut Report::default());
-    let warn = |error: &Error| (job.note)(&format!("Warning: no `devDependencies`: {error}"));
+    let warn = |error: &Error| (job.note)(&warnings::no_development_packages(error));
     for_app(job, &packages, cache).await.inspect_err(warn).ok()
 }
 
@@ -102,14 +106,18 @@ fn unavailable(packages: &Packages) -> Error {
 /// After a failure, goes on with packages that fit package.json.
 fn keep_installed(job: &Job<'_>, packages: &Packages, error: Error) -> Result<()> {
     let is_intact = packages.state != State::Missing && job.unchanged == Unchanged::Skip;
-    if !is_intact || reread(job.context, packages)?.state == State::Missing {
+    if error.acceptance.is_some()
+        || !is_intact
+        || reread(job.context, packages)?.state == State::Missing
+    {
         return Err(error);
     }
     let lock = packages.lock.unwrap_or("package.json");
-    let doubt = if packages.state == State::Different { "differs" } else { "may differ" };
-    (job.note)(&format!(
-        "Warning: using node_modules as it is, which {doubt} from {lock}: {error}"
-    ));
+    if packages.state == State::Different {
+        let text = format!("node_modules differs from it, and is used as it is: {error}");
+        return job.list(&Origin::file(lock), text, warnings::UNLOCKED);
+    }
+    (job.note)(&warnings::kept_packages(lock, error));
     Ok(())
 }
 
@@ -149,11 +157,11 @@ async fn in_project(job: &Job<'_>, runner: &Runner, packages: &Packages) -> Resu
     }
     remove_directory(&previous)?;
     match installed.map_err(|failure| failure.error)? {
-        Some(warning) => (job.note)(&warning),
+        Some(warning) => warn_of_lock(job, packages, &warning)?,
         None if runner.manager != packages.manager => {}
         None => {
             let after = reread(job.context, packages)?;
-            mismatch(&after).into_iter().for_each(|warning| (job.note)(&warning));
+            mismatch(&after).iter().try_for_each(|it| warn_of_lock(job, packages, it))?;
             // Without the record, the next build only runs the manager again.
             let _ = matches!(after.state, State::Unchecked | State::Current)
                 .then(|| fs::write(job.context.join(RECORD), after.record));
@@ -192,26 +200,28 @@ async fn in_cache(
         let warning = runner.install(job, packages, (draft.path(), Place::Cache)).await;
         let warning = warning.map_err(|failure| failure.error)?;
         let warning = warning.or(mismatch(&reread(draft.path(), packages)?));
-        fs::write(draft.path().join(WARNING), warning.unwrap_or_default()).map_err(failed)?;
+        fs::write(draft.path().join(WARNING), warning.as_deref().unwrap_or_default())
+            .map_err(failed)?;
         for name in SETTINGS {
             skep_durable::remove_if_exists(&draft.path().join(name))?;
         }
         cache::commit(draft.path(), &installed)?;
     }
     let warning = fs::read_to_string(installed.join(WARNING)).unwrap_or_default();
-    for (file, text) in
-        warning.lines().filter_map(|it| it.strip_prefix("Warning: ")?.split_once(": "))
-    {
-        job.reported(|report| report.warn(&Origin::file(file), text));
-    }
+    warning.lines().try_for_each(|it| warn_of_lock(job, packages, it))?;
     if let Some(script) = packages.unknown_script.filter(|_| packages.needs == Needs::App) {
-        let text = format!(
-            "the script `{script}` does not run; if the app needs it, run `{} install` before the build",
-            packages.manager.program()
-        );
-        job.reported(|report| report.warn(&Origin::file(PACKAGE), text));
+        job.list(
+            &Origin::file(PACKAGE),
+            format!("the script `{script}` does not run"),
+            warnings::UNINSTALLED,
+        )?;
     }
     Ok(installed)
+}
+
+/// `note` is the text of one about the lock file, which may come from the cache.
+fn warn_of_lock(job: &Job<'_>, packages: &Packages, note: &str) -> Result<()> {
+    job.list(&Origin::file(packages.lock.unwrap_or(PACKAGE)), note, warnings::STATED)
 }
 
 /// A hash of what a file means for an installation in the cache.
@@ -231,9 +241,8 @@ fn reread(directory: &Path, packages: &Packages) -> Result<Packages> {
 }
 
 /// npm can succeed without following the lock file, such as with `package-lock=false`.
-fn mismatch(installed: &Packages) -> Option<String> {
+fn mismatch(installed: &Packages) -> Option<skep_api::Note> {
     let differs = installed.manager.tool == Tool::Npm
         && matches!(installed.state, State::Different | State::Missing);
-    let lock = installed.lock.filter(|_| differs)?;
-    Some(format!("Warning: {lock}: npm has installed other versions than it lists; check .npmrc"))
+    installed.lock.filter(|_| differs).map(|_| warnings::overridden_lock())
 }

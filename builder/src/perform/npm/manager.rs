@@ -7,7 +7,7 @@ use std::process::{Output, Stdio};
 use tokio::process::Command;
 
 use super::download;
-use crate::diagnostics::{Error, Result};
+use crate::diagnostics::{Error, Result, warnings};
 use crate::perform::Job;
 use crate::perform::tools::{execute, read, write};
 use crate::plan::packages::{Manager, Needs, Packages, Tool};
@@ -71,7 +71,7 @@ impl Runner {
         if installed.fits(job, directory).await {
             return Some(installed);
         }
-        let warn = |error: &Error| (job.note)(&format!("Cannot get {}: {error}", manager.package));
+        let warn = |error: &Error| (job.note)(&warnings::no_manager(&manager.package, error));
         let programs = download::programs(job, &manager.package, directory).await;
         let stated = job.variables.get("PATH").cloned().flatten().map(OsString::from);
         let rest = stated.or_else(|| std::env::var_os("PATH")).unwrap_or_default();
@@ -107,7 +107,7 @@ impl Runner {
         job: &Job<'_>,
         packages: &Packages,
         (directory, place): (&Path, Place),
-    ) -> Result<Option<String>, Failure> {
+    ) -> Result<Option<skep_api::Note>, Failure> {
         let program = self.manager.program();
         let attempt =
             async |flag: &str| self.attempt(job, packages, (directory, place), flag).await;
@@ -134,12 +134,7 @@ impl Runner {
             let error = job.failure(&format!("`{program} install`"), &output);
             return Err(Failure { error, was_killed: output.status.code().is_none() });
         }
-        Ok(outdated.map(|lock| {
-            format!(
-                "Warning: {lock}: it does not fit package.json, so some versions are not locked; \
-                 run `{program} install`"
-            )
-        }))
+        Ok(outdated.map(|_| warnings::outdated_lock(program)))
     }
 
     /// Runs the manager, and again with each of the [`REMEDIES`] that applies. Also returns what it printed.
@@ -171,7 +166,7 @@ impl Runner {
             let Some((_, option, cause)) = remedy.filter(|_| has_failed) else {
                 return Ok((output, text));
             };
-            (job.note)(&format!("Warning: {cause}; installing with `{option}`"));
+            (job.note)(&warnings::install_option(cause, option));
             flags.push(option);
         }
     }

@@ -7,7 +7,7 @@ use wit_component::{DecodedWasm, OutputToString, WitPrinter};
 use wit_parser::{Resolve, WorldId, WorldKey};
 
 use super::{Project, deny};
-use crate::diagnostics::{self, Result};
+use crate::diagnostics::{self, Result, warnings};
 use crate::formats::spin::app::{Component, Dependency};
 use crate::perform::composition::graph::{Fallible, Graph, Instance, componentize, explain};
 
@@ -37,11 +37,7 @@ impl Project<'_> {
         });
         // Only some projects read the file.
         if let Err(error) = written {
-            (self.job.note)(&format!(
-                "Warning: cannot write {}: {}",
-                path.display(),
-                explain(&*error)
-            ));
+            (self.job.note)(&warnings::unwritten(path.display(), explain(&*error)));
         }
     }
 

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use glob::Pattern;
 
 use crate::diagnostics::{Error, Result};
+use crate::facts::secret_in;
 use crate::formats::names::is_env_file;
 use crate::formats::normalized;
 use crate::formats::spin::manifest::{Component, Placement, TextOr};
@@ -34,19 +35,19 @@ pub(super) fn select(root: &Path, component: &Component) -> Result<BTreeMap<Stri
     Ok(selection.files)
 }
 
-/// Unlike Spin, drops each environment file that only a pattern or a directory has `selected`.
-/// Returns the warnings.
-pub(super) fn omit_env_files(
+/// Unlike Spin, drops each environment file or secret that only a pattern or a directory has `selected`.
+/// Returns their paths.
+pub(super) fn omit_private(
     root: &Path,
     component: &Component,
     selected: &mut BTreeMap<String, PathBuf>,
-) -> Vec<String> {
+) -> BTreeSet<PathBuf> {
     let relative = |file: &Path| normalized(file.strip_prefix(root).unwrap_or(file));
-    let env_files = selected.values().filter(|file| {
+    let private = selected.values().filter(|file| {
         let name = file.file_name().unwrap_or_default().to_string_lossy();
-        is_env_file(&name) || name.ends_with(".env")
+        is_env_file(&name) || name.ends_with(".env") || secret_in(file).is_some()
     });
-    let mut found = BTreeSet::from_iter(env_files.map(|file| relative(file)));
+    let mut found = BTreeSet::from_iter(private.map(|file| relative(file)));
     for entry in &component.files {
         let source = match entry {
             TextOr::Text(text) => text,
@@ -55,14 +56,7 @@ pub(super) fn omit_env_files(
         found.remove(&relative(&root.join(source)));
     }
     selected.retain(|_, file| !found.contains(&relative(file)));
-    let warning = |file: PathBuf| {
-        format!(
-            "`{}` stays out of the image, because it may hold secrets. Add it to `exclude_files`, \
-             or name it in `files` to include it.",
-            file.to_string_lossy().escape_debug()
-        )
-    };
-    found.into_iter().map(warning).collect()
+    found
 }
 
 /// The files that match `build.watch`.
@@ -193,12 +187,16 @@ mod tests {
             let text = format!("source = 'a.wasm'\nfiles = {files}");
             let component: Component = toml::from_str(&text).unwrap();
             let mut selected = select(root, &component).unwrap();
-            let warnings = omit_env_files(root, &component, &mut selected);
+            let omitted = omit_private(root, &component, &mut selected);
             let has = |name: &str| selected.values().any(|file| file.ends_with(name));
             assert!(has("env.js") && has(".env") == files.contains("./www/.env"), "{files}");
-            assert_eq!(warnings.len(), expected, "{files}");
-            assert!(warnings.iter().all(|it| it.contains("`www/.env`")), "{warnings:?}");
+            assert_eq!(Vec::from_iter(omitted), vec![Path::new("www/.env"); expected], "{files}");
         }
+        std::fs::write(root.join("www/first.backup"), "skep backup 2\n").unwrap();
+        let component: Component = toml::from_str("source = 'a.wasm'\nfiles = ['www']").unwrap();
+        let mut selected = select(root, &component).unwrap();
+        omit_private(root, &component, &mut selected);
+        assert!(selected.contains_key("www/env.js") && !selected.contains_key("www/first.backup"));
     }
 
     #[test]

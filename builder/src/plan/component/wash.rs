@@ -1,13 +1,15 @@
 //! The project files of wasmCloud's `wash`: `.wash/config.*`, and the earlier `wasmcloud.toml`.
 
 use serde_json::{Map, Value, json};
+use skep_compose::Secret;
 
 use super::workers::{apply_settings, is_worker};
 use super::{CARGO, wit};
-use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::diagnostics::{Error, Origin, Report, Result, warnings};
 use crate::facts::Facts;
 use crate::plan::project::WEB;
 use crate::plan::stack::generated::literal;
+use crate::plan::stack::withheld::secret_name;
 
 pub(in crate::plan) const DIRECTORY: &str = ".wash";
 pub(in crate::plan) const EARLIER: &str = "wasmcloud.toml";
@@ -19,6 +21,11 @@ const SIDECAR: &str = "web-service";
 const FOLLOWED: &str = "dev.address dev.service dev.service_file dev.service_image dev.volumes \
     dev.wasi_keyvalue_path dev.wasi_blobstore_path dev.wasi_otel workload.environment \
     workload.config workload.allowedHosts";
+
+/// The lists of `workload.environment`, each with the table that defines its entries.
+const SOURCES: &[(&str, &str)] = &[("configFrom", "configs"), ("secretFrom", "secrets")];
+const CONFIGS: &[(&str, &str)] = SOURCES.split_at(1).0;
+const SECRETS: &[(&str, &str)] = SOURCES.split_at(1).1;
 
 pub(crate) struct Wash {
     name: &'static str,
@@ -94,19 +101,28 @@ impl Wash {
         keys.into_iter().filter_map(flag).chain(tags).chain(others).collect()
     }
 
-    /// Names the settings that Skep does not follow.
-    pub(in crate::plan) fn check(&self, facts: &Facts, report: &mut Report) {
-        if texts(self.get("/workload/environment/secretFrom")).next().is_some() {
-            let text = "`secretFrom` gives environment variables, which `service inspect` shows; \
-                        to hide them, use a compose file's `secrets` and `wasi:config`";
-            report.warn(&self.origin(), text);
+    /// Names the settings that Skep does not follow. The build `has_services` unless it is that of a single image.
+    pub(in crate::plan) fn check(&self, facts: &Facts, has_services: bool, report: &mut Report) {
+        let is_own = |name: &&str| name.trim_start_matches("docker-").starts_with("compose.y");
+        if has_services
+            && self.sources(SECRETS).next().is_some()
+            && !facts.names("").iter().any(is_own)
+        {
+            match self.secrets(facts) {
+                Some(_) => report.warn(&self.origin(), warnings::wash_secrets()),
+                None => {
+                    let text = "`secretFrom` gives environment variables";
+                    let names = self.get("/workload/environment/secretFrom").to_string();
+                    report.risk(&self.origin(), text, &names, warnings::SHOWN_SECRETS);
+                }
+            }
         }
         let keys = |section: &'static str| {
             let all = self.value[section].as_object().into_iter().flatten();
             all.map(move |(key, _)| format!("{section}.{key}"))
         };
         let directories =
-            self.sources().filter(|it| !it["dir"].is_null()).map(|_| "dir".to_owned());
+            self.sources(SOURCES).filter(|it| !it["dir"].is_null()).map(|_| "dir".to_owned());
         let wit = keys("wit").filter(|key| key == "wit.wit_dir");
         let others = directories.chain(wit).chain(self.unread_worker_keys(facts));
         for key in keys("dev").chain(keys("workload")).chain(others) {
@@ -123,7 +139,7 @@ impl Wash {
                 "wit.wit_dir" => "; run `wash wit fetch` yourself",
                 _ => "",
             };
-            report.warn(&self.origin(), format!("`{key}` has no effect{advice}"));
+            report.warn(&self.origin(), warnings::unused_wash_key(key, advice));
         }
     }
 
@@ -133,13 +149,12 @@ impl Wash {
         let differs =
             |line: &&str| line.split(' ').any(|word| !plain.split(' ').any(|it| it == word));
         if let Some((line, output)) = self.command().filter(differs).zip(self.output(facts)) {
-            let text = format!("`{line}` runs only with the build target `{output}`");
-            report.warn(&self.origin(), text);
+            report.warn(&self.origin(), warnings::unused_wash_command(line, output));
         }
     }
 
-    /// Gives the generated `services` what `wash dev` gives the component.
-    pub(in crate::plan) fn configure(&self, facts: &Facts, services: &mut Value) -> Result<()> {
+    /// Gives the services of the generated `compose` file what `wash dev` gives the component.
+    pub(in crate::plan) fn configure(&self, facts: &Facts, compose: &mut Value) -> Result<()> {
         let manifest = facts.text(CARGO).or_else(|| facts.text("go.mod")).unwrap_or_default();
         if ["wasmbus-rpc", "wasmcloud/actor-tinygo"].iter().any(|name| manifest.contains(name)) {
             return Err(Error::new(format!("{}: a wasmbus actor is not a component", self.name))
@@ -149,13 +164,14 @@ impl Wash {
             return Err(Error::new(format!("{}: a provider is a Linux program", self.name))
                 .hint("run the component that uses it; Skep has HTTP and stores built in"));
         }
-        if self.sources().any(Value::is_null) {
+        if self.sources(SOURCES).any(Value::is_null) {
             let text = "`configFrom` or `secretFrom` has a name that is not defined";
             return Err(Error::new(format!("{}: {text}", self.name))
                 .hint("add it to `configs` or `secrets`"));
         }
+        self.add_variables(facts, compose);
+        let services = &mut compose["services"];
         let web = &mut services[WEB];
-        self.add_environment(facts, web);
         if let Some(egress) = egress(self.get("/workload")) {
             web["x-skep"]["egress"] = egress;
         }
@@ -187,7 +203,7 @@ impl Wash {
                 (Some(file), _) => json!({"build": literal(file)}),
                 (None, image) => json!({"image": literal(image?)}),
             };
-            for key in ["environment", "env_file", "volumes", "x-skep"] {
+            for key in ["environment", "env_file", "secrets", "volumes", "x-skep"] {
                 if let Some(value) = shared.get(key) {
                     service[key] = value.clone();
                 }
@@ -246,13 +262,47 @@ impl Wash {
         all.into_iter().flatten().filter_map(entry).collect()
     }
 
+    /// The definition of each value of `secretFrom` as a secret. `None` if the component could not read those.
+    fn secrets(&self, facts: &Facts) -> Option<Map<String, Value>> {
+        let mut all = wit::imports_config(facts).then(Map::new)?;
+        for source in self.sources(SECRETS) {
+            let mut values = Vec::from_iter(pairs(&source["inline"]));
+            if let Some(file) = source["file"].as_str() {
+                values.extend(
+                    skep_compose::dotenv(&facts.text(file.trim_start_matches("./"))?).ok()?,
+                );
+            }
+            // A secret cannot be empty.
+            let values = values.into_iter().filter(|it| !it.1.is_empty());
+            all.extend(
+                values.map(|(name, value)| (name, json!({Secret::CONTENT: literal(&value)}))),
+            );
+            all.extend(
+                texts(&source["fromEnv"]).map(|it| (it.to_owned(), json!({"environment": it}))),
+            );
+        }
+        Some(all)
+    }
+
     /// As in wash, a later source overrides an earlier one.
-    fn add_environment(&self, facts: &Facts, service: &mut Value) {
+    fn add_variables(&self, facts: &Facts, compose: &mut Value) {
+        let (secrets, mut mounts) = (self.secrets(facts), Vec::new());
+        let lists = if secrets.is_some() { CONFIGS } else { SOURCES };
+        for (name, secret) in secrets.into_iter().flatten() {
+            let source = format!("env-{}", secret_name(&name));
+            compose["secrets"][&source] = secret;
+            mounts.push(json!({"source": source, "target": literal(&name)}));
+        }
+        let service = &mut compose["services"][WEB];
+        if !mounts.is_empty() {
+            let earlier = service["secrets"].as_array().into_iter().flatten().cloned();
+            service["secrets"] = earlier.chain(mounts).collect();
+        }
         let tables = [self.get("/workload/config"), self.get("/workload/environment/config")];
         let text = |(name, value): (String, String)| (name, Value::from(literal(&value)));
         let mut variables = Map::from_iter(tables.into_iter().flat_map(pairs).map(text));
         let mut files = Vec::new();
-        for source in self.sources() {
+        for source in self.sources(lists) {
             variables.extend(pairs(&source["inline"]).map(text));
             if let Some(file) = source["file"].as_str() {
                 // Compose would prefer `environment`. It also reports a file that it cannot read.
@@ -271,10 +321,9 @@ impl Wash {
         }
     }
 
-    /// The configs and secrets from which the workload takes variables.
-    fn sources(&self) -> impl Iterator<Item = &Value> {
-        let lists = [("configFrom", "configs"), ("secretFrom", "secrets")].into_iter();
-        lists.flat_map(move |(list, table)| {
+    /// The entries of these `lists`, from which the workload takes variables.
+    fn sources(&self, lists: &'static [(&str, &str)]) -> impl Iterator<Item = &Value> {
+        lists.iter().flat_map(move |&(list, table)| {
             texts(&self.get("/workload/environment")[list]).map(move |it| &self.value[table][it])
         })
     }

@@ -29,6 +29,11 @@ pub(crate) fn fetchers(facts: &Facts) -> &'static [&'static str] {
     }
 }
 
+/// Whether it can read secrets as variables.
+pub(super) fn imports_config(facts: &Facts) -> bool {
+    operands(facts, &["import", "include"]).iter().any(|it| it.starts_with("wasi:config/"))
+}
+
 /// Whether it imports an interface that only another component can provide.
 pub(super) fn imports_library(facts: &Facts) -> bool {
     operands(facts, &["import"]).iter().any(|name| needs_component(name) && !is_handler(name))

@@ -12,7 +12,7 @@ use super::files::{self, Context};
 use super::stage::Stage;
 use super::start::Invocation;
 use super::{Base, HOME, Layout};
-use crate::diagnostics::{Origin, Report};
+use crate::diagnostics::{Origin, Report, warnings};
 use crate::facts::Facts;
 use crate::plan::kind::{self, App, Kind};
 use crate::plan::project::{Project, WEB, Web};
@@ -37,9 +37,7 @@ pub(crate) fn of(
     let kind = kind::decide(&project, &mut Report::default()).ok()?.map(|it| it.0);
     let is_worker = project.wrangler.as_ref().is_some_and(|it| it.main(facts).is_some());
     if is_worker && service.is_generated && service.is_reached && facts.has_file(".env") {
-        let text =
-            "a Worker does not read this file; give it variables or secrets in a compose file";
-        report.warn(&Origin::file(".env"), text);
+        report.warn(&Origin::file(".env"), warnings::env_file_of_worker());
     }
     let is_own = service.has_command();
     let is_read = service.is_indirect() && (target.is_empty() || service.is_generated);

@@ -12,7 +12,7 @@
 
 use super::start::Invocation;
 use super::{PROXY_HINT, SERVER_HINT};
-use crate::diagnostics::{Effect, Error, Report};
+use crate::diagnostics::{Error, Report};
 use crate::facts::Facts;
 use crate::formats::dockerfile::INVALID_HINT;
 use crate::plan::follow::LIMIT_HINT;
@@ -24,21 +24,6 @@ use crate::plan::{Request, guesses};
 pub(crate) const DOCKERFILE_ARGUMENT: &str = skep_api::variables::SKEP_DOCKERFILE;
 /// The project was built without its Dockerfile before, and still is if that is possible.
 pub(crate) const KEEP_BUILD: &str = "keep";
-
-const FIX: &str = "correct that, or set the build argument SKEP_DOCKERFILE=ignore";
-/// For a Dockerfile that should apply, and cannot.
-pub(crate) const UNUSED: Effect =
-    Effect::new("the project is built without that file's paths, variables and command", FIX);
-/// The same for a service whose last image was built from it.
-pub(crate) const ABANDONED: Effect = Effect::risky(
-    "the service loses the paths and variables of its last image, and may not find its data",
-    FIX,
-);
-/// For a Dockerfile that the user has chosen although the service's data is elsewhere.
-pub(crate) const MOVES_DATA: Effect = Effect::risky(
-    "the app may miss its data, and keep new data outside the volume",
-    "mount the volume where the app keeps its data",
-);
 
 /// Why a project is built without a Dockerfile that the user has not named.
 pub(crate) fn precedence(facts: &Facts, service: Option<&Invocation>) -> Option<&'static str> {

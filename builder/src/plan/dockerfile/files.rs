@@ -7,7 +7,7 @@ use glob::{MatchOptions, Pattern};
 use serde_json::Value;
 use skep_api::CollectMap;
 
-use crate::diagnostics::{Origin, Report, Result};
+use crate::diagnostics::{Origin, Report, Result, warnings};
 use crate::facts::Facts;
 use crate::formats::dockerignore::Rules;
 use crate::formats::package::PACKAGE;
@@ -114,7 +114,7 @@ pub(crate) fn of_context(
     let links = Vec::from_iter(facts.paths().filter(leaves).map(|it| facts.root.join(it)));
     for link in links.iter().filter_map(|it| it.strip_prefix(&facts.root).ok()) {
         if facts.dockerignore.as_ref().is_ok_and(|rules| rules.ignoring(link).is_none()) {
-            report.note(format!("Leaving out {}, which links outside the project", link.display()));
+            report.note(warnings::outside_link(link.display()));
         }
     }
     let mut entries = plan::sources(facts, request, &links, report)?;

@@ -3,15 +3,11 @@
 use super::files::{self, Context};
 use super::start::Invocation;
 use super::{Layout, Output};
-use crate::diagnostics::{Effect, Report};
+use crate::diagnostics::{Report, warnings};
 use crate::formats::package::PACKAGE;
 use crate::plan::follow::{self, World};
 
 pub(super) const STANDALONE: &str = ".next/standalone";
-const OTHER_DIRECTORY: Effect = Effect::new(
-    "paths relative to the working directory lead elsewhere",
-    "if the app has such paths, make them absolute",
-);
 
 impl Layout {
     /// Moves the `root` to the package of the command's last program.
@@ -57,7 +53,7 @@ impl Layout {
         self.root = root.to_owned();
         if !is_next && root != last.directory {
             let text = format!("the app starts in {}", root.display());
-            report.unknown(&origin, text, OTHER_DIRECTORY);
+            report.unknown(&origin, text, warnings::OTHER_DIRECTORY);
         }
         Some(())
     }

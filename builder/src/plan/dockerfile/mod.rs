@@ -18,6 +18,7 @@ mod privacy;
 mod pyproject;
 mod run;
 mod site;
+mod skipped;
 mod stage;
 pub(crate) mod start;
 mod supervisor;
@@ -40,7 +41,7 @@ use self::start::Invocation;
 use super::follow::is_among;
 use super::hosts::PathRules;
 use super::requirements::{GROUPS, LOCKS, OF_DOCKERFILE};
-use crate::diagnostics::{Effect, Error, Origin, Report, Result};
+use crate::diagnostics::{Error, Origin, Report, Result, warnings};
 use crate::formats::dockerfile::Instruction;
 use crate::formats::names;
 use crate::formats::package::PACKAGE;
@@ -56,20 +57,6 @@ const RESERVED: [&str; 7] = ["/deps", "/dev", "/proc", "/run", "/tmp", "/var/tmp
 /// These describe the container's own tools, and would mislead those of this machine.
 const TOOL_VARIABLES: &str = "PATH HOME USER SHELL TMPDIR NODE_ENV NODE_PATH LD_* NPM_* YARN_* PNPM_* \
     COREPACK_* XDG_* PIP_* UV_* POETRY_* PYTHONHOME VIRTUAL_ENV";
-
-const MAY_PUBLISH: Effect = Effect::risky(
-    "the site may publish the files that the line would delete",
-    "delete them with a plain `rm`, or in the build script",
-);
-const NO_PACKAGES: Effect = Effect::new(
-    "the app cannot import those packages",
-    "if it needs them, add them to the project's main dependencies",
-);
-
-const NO_MODULES: Effect = Effect::new(
-    "the app cannot serve or run their files",
-    "if it needs them, `COPY` them from a directory other than node_modules, or have a build script copy them",
-);
 
 const SERVER_HINT: &str = "run it outside Skep, and give the service `x-skep.external`";
 const PROXY_HINT: &str = "remove the service, and give those behind it `ports` or `x-skep.routes`";
@@ -135,11 +122,10 @@ impl Layout {
         report.choose("replaced by Skep's build", &stage.image, &origin);
         let idle = installs.without_effect.iter().map(|(line, it)| format!("`{it}` (line {line})"));
         if let Some(idle) = idle.reduce(|all, it| format!("{all}, {it}")) {
-            report.note(format!("{}: without effect in a task: {idle}", context.name));
+            report.note(warnings::idle_lines(context.name, idle));
         }
         for (origin, text) in &installs.removals {
-            let effect = if let Base::Site(_) = base { MAY_PUBLISH } else { run::NO_FILES };
-            report.unknown(origin, text, effect);
+            report.unknown(origin, text, warnings::UNDELETED);
         }
         let (files, outputs, root) =
             (stage.files.clone(), stage.outputs.clone(), stage.directory.clone());
@@ -177,7 +163,11 @@ impl Layout {
             layout.files.extend(named);
         }
         if base == Base::Python && layout.files.keys().any(|it| it.ends_with(packages::INSTALLED)) {
-            report.unknown(&layout.origin, "a Python image gets no packages from npm", NO_MODULES);
+            report.unknown(
+                &layout.origin,
+                "a Python image gets no packages from npm",
+                warnings::NO_MODULES,
+            );
         }
         (layout.pending, layout.generators) = (installs.pending, installs.generators);
         Ok(layout)
@@ -220,8 +210,7 @@ impl Layout {
         for mount in context.arguments.get(MOUNTS_ARGUMENT).into_iter().flat_map(|it| it.split(','))
         {
             let Some((from, to)) = mount.split_once(":/") else {
-                let text = format!("`{mount}` is not copied: write it like `src:/app/src`");
-                report.warn(&origin, text);
+                report.warn(&origin, warnings::invalid_copy(mount));
                 continue;
             };
             let (from, to) = (files::absolute(root, from), files::absolute(root, to));
@@ -232,7 +221,7 @@ impl Layout {
                 copied.insert(to.join(".env"), Source::File(env_file));
             }
             match copied.is_empty() {
-                true => report.warn(&origin, format!("`{mount}` is missing, ignored or private")),
+                true => report.warn(&origin, warnings::missing_copy(mount)),
                 false => report.choose("copied", mount, &origin),
             }
             self.stage.files.extend(copied.clone());
@@ -256,12 +245,7 @@ impl Layout {
             Some(Source::File(path)) => Path::new("/").join(path).with_file_name(""),
             _ => "/".into(),
         };
-        let text = format!(
-            "the stage copies no code, so .{} is put in {}",
-            from.display(),
-            self.root.display()
-        );
-        report.warn(&self.origin, text);
+        report.warn(&self.origin, warnings::code_added(from.display(), self.root.display()));
         self.files.extend(files::moved(&context.files, &from, &self.root));
     }
 
@@ -311,11 +295,7 @@ impl Layout {
             self.enter_member(context, service, report);
         }
         if self.root.parent().is_none() || RESERVED.iter().any(|it| self.root.starts_with(it)) {
-            let text = format!(
-                "the project cannot be in {}, so it is in {HOME}; set another `WORKDIR`",
-                self.root.display()
-            );
-            report.warn(&self.origin, text);
+            report.warn(&self.origin, warnings::reserved_directory(self.root.display(), HOME));
         } else {
             self.home = self.root.display().to_string();
         }
@@ -356,7 +336,7 @@ impl Layout {
         } else {
             let text =
                 "only the project's manifest is installed, and not the packages of `pip install`";
-            report.unknown(&self.origin, text, NO_PACKAGES);
+            report.unknown(&self.origin, text, warnings::NO_PACKAGES);
         }
     }
 

@@ -1,8 +1,8 @@
 //! The start of a Go or Rust program.
 
 use super::start::{Invocation, Launch};
-use super::{Base, Layout};
-use crate::diagnostics::Report;
+use super::{Base, Layout, skipped};
+use crate::diagnostics::{Report, warnings};
 use crate::plan::follow::{Command, is_among};
 
 /// Gives a component the arguments of the last command, and names the others. A site takes none.
@@ -37,7 +37,10 @@ pub(super) fn take_arguments(
             _ => words[1..].to_vec(),
         };
     }
-    commands
-        .iter()
-        .for_each(|it| report.skip(&it.origin, format!("`{}` does not run", it.step.shown())));
+    for it in &commands {
+        let is_harmless = is_site || skipped::is_dispensable(it);
+        let effect = if is_harmless { warnings::SKIPPED } else { warnings::NOT_RUN };
+        let text = format!("`{}` does not run", it.step.shown());
+        report.skip(&it.origin, &text, &it.step.texts().join(" "), effect);
+    }
 }

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use super::binaries::Copies;
 use super::files::{self, Context, Files, Source};
 use super::stage::{Base, Stage};
-use super::{packages, privacy, written};
-use crate::diagnostics::{Effect, Origin, Report, Result};
+use super::{packages, privacy, skipped, written};
+use crate::diagnostics::{Effect, Origin, Report, Result, warnings};
 use crate::formats::dockerfile::Instruction;
 use crate::formats::normalized;
 use crate::formats::package::PACKAGE;
@@ -22,13 +22,9 @@ use crate::plan::translations;
 const SYSTEM: &str = "apt apt-get apk yum dnf addgroup adduser groupadd useradd usermod groupmod \
     update-ca-certificates corepack rustup virtualenv pipx chmod chown chgrp ls ulimit";
 /// A path with one of these is not among a site's pages.
-const SYSTEM_PATHS: &str = "/var/ /tmp /etc /root cache node_modules";
+const SYSTEM_PATHS: &str = "/var/ /tmp /etc /root cache node_modules .pyc .pyo .py[";
 /// After one of these, `test` cannot rely on the stage's files.
 const CHANGING: &str = "mkdir touch rm cp mv ln";
-pub(super) const NO_FILES: Effect = Effect::new(
-    "the image lacks what that line would add or change",
-    "if the app needs it, do it before the build and `COPY` the result, or move it to the script `build`",
-);
 
 /// The files of a stage after each script that has run, by [`Script::id`].
 pub(crate) type Results = BTreeMap<(usize, usize), Files>;
@@ -169,17 +165,21 @@ pub(super) fn follow(
             run.installs.without_effect.insert((line, format!("RUN {program}")));
         } else if is_known && (run.follows_binary(command) || run.command(command).is_some()) {
             report.choose("followed", step.shown(), origin);
-            run.lost.drain(..).for_each(|text| report.unknown(origin, text, NO_FILES));
+            run.lost
+                .drain(..)
+                .for_each(|it| report.skip(origin, &it, &text, warnings::LOST_OPTION));
         } else {
             run.lost.clear();
             is_guarded |= *usage == Usage::Chained && !follow::is_routine(step);
-            let text = format!("`{}` does not run", step.shown());
-            match is_own && (program == "rm" || step.has("rm") || step.has("-delete")) {
-                true => run.installs.removals.push((origin.clone(), text)),
+            let fact = format!("`{}` does not run", step.shown());
+            let is_removal = program == "rm" || step.has("rm") || step.has("-delete");
+            match is_own && is_removal {
+                true => run.installs.removals.push((origin.clone(), fact)),
                 false if words == ["nginx", "-t"] => {}
                 false => {
                     unseen = Some(format!("`{}`", step.shown()));
-                    report.unknown(origin, text, NO_FILES);
+                    let is_harmless = is_removal || skipped::is_harmless(run.stage, command);
+                    report.skip(origin, &fact, &text, effect(run.stage, &text, is_harmless));
                 }
             }
         }
@@ -187,6 +187,15 @@ pub(super) fn follow(
     let unseen = unseen.map(|it| format!("{it} is not followed, and may change what is served"));
     run.stage.unfollowed.extend(unseen.map(|it| Finding::new(origin, it, text)));
     Ok(())
+}
+
+/// Of a skipped part of the `RUN` with this `text`. For a web server's stage, [`privacy`] judges all of them.
+fn effect(stage: &Stage, text: &str, is_harmless: bool) -> Effect {
+    let is_site = matches!(stage.base, Some(Base::Site(_)));
+    match is_site || (is_harmless && !skipped::redirects_into_app(stage, text)) {
+        true => warnings::NO_FILES,
+        false => warnings::UNCHANGED,
+    }
 }
 
 fn read(
@@ -224,7 +233,8 @@ fn read(
     // Any command after it is named by itself.
     let is_last = reading.obstacle.is_some() && reading.commands.iter().all(|it| it.is_certain);
     if let Some((origin, subject)) = reading.doubt.as_ref().filter(|_| is_last) {
-        report.unknown(origin, format!("{subject} in `RUN` is not followed"), NO_FILES);
+        let (fact, text) = (format!("{subject} in `RUN` is not followed"), words.join(" "));
+        report.skip(origin, &fact, &text, effect(stage, &text, !skipped::has_code(stage)));
     }
     Ok(reading)
 }

@@ -5,18 +5,9 @@ use std::path::Path;
 use super::files::{self, Context, Source};
 use super::start::Invocation;
 use super::{Layout, PROXY_HINT, privacy};
-use crate::diagnostics::{Effect, Error, Report, Result};
+use crate::diagnostics::{Error, Report, Result, warnings};
 use crate::formats::names::INDEX;
 use crate::formats::package::PACKAGE;
-
-const UNROUTED: Effect = Effect::new(
-    "those requests reach the other service only through a route",
-    "unless it has one, run `skep up --write-override`, or add `x-skep.routes`",
-);
-const UNAPPLIED: Effect = Effect::new(
-    "the site's responses lack that change",
-    "put the rule in `_headers` or `_redirects`",
-);
 
 impl Layout {
     pub(super) fn find_site(
@@ -34,7 +25,11 @@ impl Layout {
                 .hint(PROXY_HINT)
         })?;
         for (origin, name) in &server.settings.unapplied {
-            let effect = if name.ends_with("_pass") { UNROUTED } else { UNAPPLIED };
+            let effect = if name.ends_with("_pass") {
+                warnings::UNROUTED
+            } else {
+                warnings::UNAPPLIED_HEADER
+            };
             report.unknown(origin, format!("`{name}` does not apply"), effect);
         }
         // The pages are finished, so no build script may run among them.

@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use skep_api::CollectMap;
 
 use super::files::{self, Context, Files, Source};
-use super::run::{self, Installs, NO_FILES, Output, Results};
+use super::run::{self, Installs, Output, Results};
 use super::start::Invocation;
 use super::{privacy, written};
-use crate::diagnostics::{Effect, Error, Origin, Report, Result};
+use crate::diagnostics::{Error, Origin, Report, Result, warnings};
 use crate::formats::dockerfile::{INVALID_HINT, Instruction};
 use crate::formats::dockerignore::Rules;
 use crate::formats::normalized;
@@ -28,10 +28,6 @@ const WITHOUT_DASH: &str = "alpine ubi8 ubi9 amazonlinux fedora centos rockylinu
 const HOMES: [(&str, &str); 2] = [("tiangolo/", "/app"), ("httpd", "/usr/local/apache2")];
 /// `ADD` unpacks a file with one of these in its name.
 const ARCHIVES: &str = "tar tgz tbz tbz2 txz";
-const NO_SECRET: Effect = Effect::new(
-    "the step runs without that secret",
-    "if it needs a variable, export that in the shell which starts the build",
-);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Base {
@@ -257,7 +253,9 @@ impl Reader<'_> {
                 let invalid = || self.invalid(instruction, "an option of `HEALTHCHECK` is invalid");
                 stage.healthcheck = healthcheck(instruction).ok_or_else(invalid)?;
             }
-            "ONBUILD" => self.report.unknown(&origin, "`ONBUILD` is not followed", NO_FILES),
+            "ONBUILD" => {
+                self.report.unknown(&origin, "`ONBUILD` is not followed", warnings::UNCHANGED)
+            }
             _ => _ = self.installs.without_effect.insert((*line, name.clone())),
         }
         if stage.files.len() > FILES_MAX {
@@ -278,7 +276,7 @@ impl Reader<'_> {
             let (kind, from) = (field("type"), field("source src").unwrap_or_default());
             if kind.as_deref() == Some("secret") {
                 let origin = self.context.origin(run.line);
-                self.report.unknown(&origin, "a secret is not mounted", NO_SECRET);
+                self.report.unknown(&origin, "a secret is not mounted", warnings::NO_SECRET);
             }
             let is_bind = kind.is_none_or(|it| it == "bind");
             let Some(to) = field("target dst destination").filter(|_| is_bind) else { continue };
@@ -327,7 +325,7 @@ impl Reader<'_> {
         if let Some(name) = copy.option("from") {
             let Some(found) = self.find(&self.value(copy, name, &self.globals)?, index) else {
                 let text = format!("nothing is copied from the image {name}");
-                self.report.unknown(&origin, text, NO_FILES);
+                self.report.unknown(&origin, text, warnings::NO_FILES);
                 stage.lacking.push((origin, PathBuf::new(), to));
                 return Ok(());
             };
@@ -360,11 +358,14 @@ impl Reader<'_> {
             let last = other.as_ref().filter(|_| is_missing && outputs.is_empty());
             outputs.extend(last.and_then(|it| it.outputs.last()?.beside(&from, &to)));
             if is_missing && outputs.is_empty() {
-                self.note_missing(copy, source, other.is_some())?;
+                let name = from.file_name().unwrap_or_default();
+                let replaces =
+                    [to.clone(), to.join(name)].iter().any(|it| files::is_file(&stage.files, it));
+                self.note_missing(copy, source, other.is_some(), replaces)?;
                 stage.lacking.push((origin.clone(), from, to.clone()));
             } else if copy.name == "ADD" && is_archive(source) {
                 let text = format!("{source} is copied, but not unpacked");
-                self.report.unknown(&origin, text, NO_FILES);
+                self.report.unknown(&origin, text, warnings::NO_FILES);
             }
             stage.files.extend(copied);
             stage.outputs.extend(outputs);
@@ -402,8 +403,10 @@ impl Reader<'_> {
             if let Some(path) =
                 paths.find(|it| it.file_name().is_some() && pattern.matches_path(it))
             {
-                let text = format!("`--exclude={value}` does not leave out {}", path.display());
-                self.report.warn(&self.context.origin(copy.line), text + ", as in Docker");
+                self.report.warn(
+                    &self.context.origin(copy.line),
+                    warnings::unexcluded(value, path.display()),
+                );
             }
         }
     }
@@ -415,7 +418,14 @@ impl Reader<'_> {
             .ok_or_else(|| self.invalid(copy, "a pattern of `--exclude` is invalid"))
     }
 
-    fn note_missing(&mut self, copy: &Instruction, source: &str, is_of_stage: bool) -> Result<()> {
+    /// If the source `replaces` a file, the app would run with the earlier one.
+    fn note_missing(
+        &mut self,
+        copy: &Instruction,
+        source: &str,
+        is_of_stage: bool,
+        replaces: bool,
+    ) -> Result<()> {
         let installed =
             ["node_modules", "env", "/usr/", "wheels", ".local", "/install", "requirements"];
         let is_replaced =
@@ -442,7 +452,8 @@ impl Reader<'_> {
                 );
             }
         };
-        self.report.unknown(&origin, format!("{name} is not copied: {reason}"), NO_FILES);
+        let effect = if replaces { warnings::UNCHANGED } else { warnings::NO_FILES };
+        self.report.unknown(&origin, format!("{name} is not copied: {reason}"), effect);
         Ok(())
     }
 }

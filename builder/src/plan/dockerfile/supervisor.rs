@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::files;
-use crate::diagnostics::Report;
+use crate::diagnostics::{Report, warnings};
 use crate::formats::script::{Variables, Word};
 use crate::plan::follow::{Command, is_among};
 use crate::plan::launch;
@@ -59,7 +59,17 @@ pub(super) fn remove(
     let unused = others.iter().filter(|it| !is_among(REPLACED, &it.0));
     let unused = Vec::from_iter(BTreeSet::from_iter(unused.map(|it| skep_api::excerpt(&it.0))));
     if !unused.is_empty() {
-        report.skip(origin, format!("Skep does not apply uWSGI's `{}`", unused.join("`, `")));
+        // These may guard a path, or run a command.
+        let acts = |name: &String| {
+            ["route", "hook", "exec", "static-skip"].iter().any(|it| name.contains(it))
+        };
+        let effect =
+            if unused.iter().any(acts) { warnings::UNAPPLIED_RULE } else { warnings::SKIPPED };
+        report.unknown(
+            origin,
+            format!("Skep does not apply uWSGI's `{}`", unused.join("`, `")),
+            effect,
+        );
     }
 }
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-use crate::diagnostics::{Error, Result};
+use crate::diagnostics::{Error, Result, warnings};
 
 /// The minor versions of Go 1 with which the edits are tested.
 pub(crate) const TESTED: RangeInclusive<u32> = 22..=27;
@@ -268,16 +268,14 @@ pub(crate) fn listens(module: &[u8]) -> bool {
 }
 
 /// `packages` were listed with cgo turned on. Returns a warning if SQLite is only one of the drivers.
-pub(crate) fn check_cgo(packages: &[Package], read: Read<'_>) -> Result<Option<String>> {
+pub(crate) fn check_cgo(packages: &[Package], read: Read<'_>) -> Result<Option<skep_api::Note>> {
     let found = packages.iter().filter(|it| it.needs_cgo(read));
     let names = Vec::from_iter(found.map(|it| it.import_path.as_str()));
     let is_driver = |it: &Package| DRIVERS.iter().any(|name| it.import_path.starts_with(name));
     if names.is_empty() {
         return Ok(None);
     } else if names == [SQLITE] && packages.iter().any(is_driver) {
-        return Ok(Some(format!(
-            "{SQLITE} needs cgo, so it opens no database; select PostgreSQL or MySQL"
-        )));
+        return Ok(Some(warnings::go_without_sqlite(SQLITE)));
     }
     let hint = match names.contains(&SQLITE) {
         true => "use PostgreSQL or MySQL, whose drivers are written in Go",
@@ -352,7 +350,7 @@ mod tests {
     fn sqlite_beside_another_driver_is_a_warning() {
         let sqlite = json!({"ImportPath": SQLITE, "CgoFiles": ["c"]});
         let list = packages(json!([sqlite, {"ImportPath": "github.com/jackc/pgx/v5"}]));
-        assert!(check_cgo(&list, &read).unwrap().unwrap().starts_with(SQLITE));
+        assert!(check_cgo(&list, &read).unwrap().unwrap().contains(SQLITE));
     }
 
     #[test]

@@ -56,7 +56,7 @@ pub(crate) fn compose_file(facts: &Facts, sources: &Facts, tenant: Option<&str>)
     if !matches!(kind, None | Some(Kind::Spin(_) | Kind::App(_) | Kind::Site(_)))
         && let Some(wash) = Wash::find(facts)?
     {
-        wash.configure(facts, &mut compose["services"])?;
+        wash.configure(facts, &mut compose)?;
     }
     Ok(format!("{compose:#}"))
 }

@@ -6,6 +6,7 @@ pub mod containers;
 pub mod earlier;
 pub mod exports;
 pub(crate) mod generated;
+pub mod given;
 pub mod localhost;
 mod mounts;
 pub mod obstacles;

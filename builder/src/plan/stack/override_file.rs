@@ -10,7 +10,7 @@ use skep_compose::{Project, Service, VolumeMount};
 use super::obstacles::Remedy;
 use super::proxies::{self, StaticFiles};
 use super::{Stack, containers, settings};
-use crate::diagnostics::{ACCEPT_ARGUMENT, Effect, Origin, Report};
+use crate::diagnostics::{ACCEPT_ARGUMENT, Origin, Report, warnings};
 use crate::formats::proxy::Rule;
 use crate::plan::component::quoted;
 use crate::plan::dockerfile::MOUNTS_ARGUMENT;
@@ -23,18 +23,6 @@ const PORT_OFFSET: u16 = 10_000;
 
 /// The top-level key with the settings of the node.
 const NODE_KEY: &str = "x-skep-up";
-const NO_EGRESS: Effect = Effect::new(
-    "its connections would bypass that service, so the override file blocks all that leave the stack",
-    "remove its `egress: []` there to allow them, and give it the ports that the other publishes for it",
-);
-const NO_VOLUMES: Effect = Effect::new(
-    "the override file removes that key, so the container's files there end with it",
-    "give it `volumes` of its own",
-);
-const MOVED: Effect = Effect::new(
-    "an address with the earlier port leads nowhere",
-    "change such addresses, or free the port and restore it in the override file",
-);
 
 /// The port at which the node serves the routes that replace a proxy.
 pub fn http_port(project: &Project) -> Option<u16> {
@@ -61,7 +49,7 @@ pub fn text(
     remedies: &[(String, Remedy)],
     command: Option<&str>,
     is_free: fn(u16) -> bool,
-) -> (String, Option<String>) {
+) -> (String, Option<skep_api::Note>) {
     let mut text = "# `skep up` wrote this file, and reads it after the compose file.\n".to_owned();
     if let Some(rest) = command {
         text +=
@@ -194,7 +182,7 @@ impl<'a> Draft<'a> {
                 let other = self.free_port(port);
                 let text =
                     format!("its port {port} is privileged or in use, so {other} replaces it");
-                self.parts.report.unknown(&Origin::file("the proxy"), text, MOVED);
+                self.parts.report.unknown(&Origin::file("the proxy"), text, warnings::MOVED_PORT);
                 Some(other)
             }
         };
@@ -322,7 +310,7 @@ impl<'a> Draft<'a> {
                 if key == "network_mode" && !is_proxy {
                     self.parts.set("egress", json!([]));
                     let text = format!("it cannot share the network of {other}");
-                    self.parts.report.unknown(&origin, text, NO_EGRESS);
+                    self.parts.report.unknown(&origin, text, warnings::NO_EGRESS);
                 }
             }
         }
@@ -337,7 +325,7 @@ impl<'a> Draft<'a> {
             self.parts.report.unknown(
                 &origin,
                 "its `volumes_from` names a proxy, which does not run",
-                NO_VOLUMES,
+                warnings::NO_VOLUMES,
             );
         }
         lines

@@ -57,7 +57,7 @@ impl Written {
         remedies.extend(more.iter().map(|it| (it.0.to_owned(), it.1.clone())));
         add_builds(&mut project, &mut all);
         let (text, list) = override_file::text(&stack(&project), &remedies, None, |port| port > 80);
-        Self(load(&[&compose, &text]), text, list.unwrap_or_default())
+        Self(load(&[&compose, &text]), text, list.map(String::from).unwrap_or_default())
     }
 
     fn option(&self, service: &str, name: &str) -> Value {

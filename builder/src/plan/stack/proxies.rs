@@ -8,7 +8,7 @@ use skep_compose::{Service, VolumeMount};
 
 use super::obstacles::{Obstacle, Remedy};
 use super::{Stack, commands, settings};
-use crate::diagnostics::{Effect, Origin, Report};
+use crate::diagnostics::{Origin, Report, warnings};
 use crate::formats::proxy::routes::Routes;
 use crate::formats::proxy::{Rule, of_development_server, traefik};
 
@@ -17,14 +17,6 @@ const DEVELOPMENT_SETTINGS: [&str; 5] =
 
 /// Where a Python image has the files that its build has collected.
 const COLLECTED: &str = "/deps/skep-static";
-const UNREPLACED: Effect = Effect::new(
-    "nothing does that in the proxy's place, so those requests may fail",
-    "add `x-skep.routes` or `x-skep.static_files`, or have the app do it",
-);
-const UNAPPLIED: Effect = Effect::new(
-    "requests and responses pass without that header or limit",
-    "give the service a route with `headers`, `rate_limit` or `max_body`, or have the app do it",
-);
 
 /// A directory that a service serves in place of nginx.
 pub(super) struct StaticFiles {
@@ -103,7 +95,8 @@ pub(super) fn other_work(
     let owner = kept.iter().find(|it| it.path.is_empty()).map(|it| it.service.as_str());
     let (proxy, is_site) = (&stack.project.services[name], owner == Some(name));
     let (routes, whole) = (read(stack, proxy), Origin::file(format!("service {name}")));
-    let mut lose = |origin: &Origin, text: String| report.unknown(origin, text, UNREPLACED);
+    let mut lose =
+        |origin: &Origin, text: String| report.unknown(origin, text, warnings::UNREPLACED);
     let mut all = Vec::new();
     for (line, prefix, directory) in &routes.files {
         match owner.and_then(|it| static_files(stack, (name, it), prefix, directory.as_ref())) {
@@ -126,7 +119,11 @@ pub(super) fn other_work(
         lose(&whole, "Skep has read none of its settings".to_owned());
     }
     for (line, name) in &routes.options {
-        report.unknown(&routes.origin(*line), format!("`{name}` is not replaced"), UNAPPLIED);
+        report.unknown(
+            &routes.origin(*line),
+            format!("`{name}` is not replaced"),
+            warnings::UNAPPLIED_LIMIT,
+        );
     }
     all
 }

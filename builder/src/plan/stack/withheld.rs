@@ -221,7 +221,7 @@ pub(in crate::plan) fn env_files<'a>(
 }
 
 /// The name of the secret with a file of the project.
-pub(super) fn secret_name(file: &str) -> String {
+pub(in crate::plan) fn secret_name(file: &str) -> String {
     let name = file.strip_prefix('.').map_or(file.to_owned(), |it| format!("dot{it}"));
     name.replace(|it: char| !it.is_ascii_alphanumeric(), "-").trim_matches('-').to_owned()
 }

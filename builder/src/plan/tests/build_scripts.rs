@@ -8,7 +8,9 @@ fn started(package: &str, files: &str, target: &str) -> String {
         Ok(Plan::JavaScript(app, _)) => {
             let words = [&app.options.preloads[..], &[app.entry], &app.options.arguments].concat();
             let script = app.build.map_or("not built".to_owned(), |it| match it.source {
-                Some(source) if it.only_compiles => format!("built, or else {source}"),
+                Some(source) if source != words[app.options.preloads.len()] => {
+                    format!("built, or else {source}")
+                }
                 _ => "built".to_owned(),
             });
             format!("{}: {script}", words.join(" "))

@@ -73,7 +73,7 @@ fn sql_migrations_run_in_a_task_or_get_their_command() {
             r#"package.json>{{"dependencies": {packages}}}|server.js>|Procfile>release: npx {line}"#
         );
         let report = plan_in(project(&files).path(), "").1;
-        let list = report.unknowns.take_text(true).unwrap_or_default();
+        let list = report.unknowns.take_text(true).map(String::from).unwrap_or_default();
         assert_eq!(report.choices().iter().any(|it| it[0] == "migration"), runs, "{line}");
         assert_eq!(
             list.contains("skep port-forward") && list.contains(&format!("`npx {line}`")),

@@ -124,7 +124,8 @@ fn secrets_stay_out_under_any_name() {
         ),
     );
     add(web, "stack.yml>services: {a: {image: '${A:?}', env_file: [{path: settings}]}}");
-    add(web, "backup.txt># A comment\nAGE-SECRET-KEY-PQ-1|ca.pem>-----BEGIN CERTIFICATE-----");
+    add(web, "ca.pem>-----BEGIN CERTIFICATE-----");
+    add(web, &format!("backup.txt># A comment\nAGE-SECRET-KEY-PQ-1{}", "A".repeat(58)));
     add(
         web,
         &format!(
@@ -210,6 +211,22 @@ fn a_sites_rules_are_reported_and_other_hosts_settings_are_not_published() {
         report.messages().iter().any(|it| it.starts_with("Warning: _redirects:2: ")),
         "{report:?}"
     );
+}
+
+#[test]
+fn skeps_own_tokens_keys_and_backups_stay_out_of_an_image() {
+    let (random, padding) = ("aB3".repeat(15), "x\n".repeat(100_000));
+    let project = project(&format!(
+        "index.html>skep_TOKEN|shop.token>skep_{random}|tokens.log>{padding}ann skep_{random}|\
+         state.key>SKEPBACKUP-1-{random}|first.backup>skep backup 2\n\0{padding}|a/b.json>[\"whsec_{random}\"]"
+    ));
+    assert_eq!(sources(project.path()), ["index.html"]);
+    assert_eq!(selected(project.path(), "", Content::Output, &[]).unwrap(), ["index.html"]);
+    add(project.path(), &format!("app.js>const token = 'skep_{random}'"));
+    let error = selected(project.path(), "", Content::Sources, &[]).unwrap_err();
+    assert!(error.message.starts_with("app.js contains a secret (access token)"), "{error}");
+    add(project.path(), ".dockerignore>!app.js");
+    assert_eq!(sources(project.path()), ["app.js", "index.html"]);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use skep_compose::Build;
 
 use crate::out;
 use crate::stack::files::Found;
+use crate::stack::warnings;
 
 /// Without a compose file, no list of obstacles has the steps that need to be accepted.
 pub(in crate::stack) fn refusal(found: &Found) -> Option<skep_api::Error> {
@@ -59,7 +60,7 @@ pub(in crate::stack) fn adapt(found: &mut Found, stack: &str) {
                 found.unaccepted.push(FailedPlan { service, error, is_certain: true, acceptance });
             }
             Err(error) if service.build == Build::default() => {
-                out::note(&format!("Warning: {error}"))
+                out::warn(warnings::unplanned_command(error))
             }
             Err(_) => {}
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use skep_build::Artifact;
 
 use crate::out;
+use crate::stack::warnings;
 
 const MESSAGING: &str =
     "use `wasmcloud:messaging` in version 0.2.0 or 0.3.0, or HTTP between services";
@@ -45,9 +46,7 @@ fn warn(tag: &str, artifact: &Artifact) {
     }
     for (advice, imports) in missing {
         let names = imports.join(", ");
-        out::note(&format!(
-            "Warning: {tag} imports {names}, which Skep does not provide; {advice}"
-        ));
+        out::warn(warnings::missing_imports(tag, names, advice));
     }
 }
 

@@ -11,6 +11,7 @@ use tonic::Code;
 
 use crate::client::Client;
 use crate::error::CliResult;
+use crate::stack::warnings;
 use crate::{image, out};
 
 /// The tag under which a dry run loads an image for the managers to check.
@@ -95,7 +96,7 @@ pub(in crate::stack) async fn remove_trial_images(
     for name in BTreeSet::from_iter(names.filter(|name| name.ends_with(TRIAL_TAG))) {
         let request = pb::ImageByName { name: name.to_owned(), force: false };
         if let Err(status) = client.node().remove_image(request).await {
-            out::note(&format!("Warning: the temporary image {name} stays: {}", status.message()));
+            out::warn(warnings::trial_image_stays(name, status.message()));
         }
     }
 }

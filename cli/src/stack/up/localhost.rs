@@ -7,6 +7,7 @@ use std::path::Path;
 use skep_build::stack::localhost::{self, Servers, expected_by, forward, only_servers};
 
 use super::override_file;
+use super::warnings;
 use crate::args::{self, ComposeFiles, Dialect};
 use crate::out;
 use crate::stack::files::{self, Found};
@@ -72,10 +73,7 @@ pub(super) fn connect(found: &mut Found, allowed: &[u16]) {
         } else {
             ""
         };
-        out::note(&format!(
-            "Warning: {variable} of {service} names localhost, which is the task itself on a swarm, \
-             as in Docker; set it to the server's service there{here}"
-        ));
+        out::warn(warnings::names_localhost(variable, service, here));
     }
     let project = &mut found.loaded.project;
     if found.is_generated || !expecting.is_empty() {
@@ -98,9 +96,6 @@ pub(super) fn connect(found: &mut Found, allowed: &[u16]) {
     } else if project.services.values().all(skep_compose::Service::is_external)
         && let Some(marker) = files::marker(&found.dir)
     {
-        out::note(&format!(
-            "Warning: this stack only has external servers; \
-             `skep up -f {marker} --allow-host-port PORT` runs the project beside them"
-        ));
+        out::warn(warnings::only_external(marker));
     }
 }

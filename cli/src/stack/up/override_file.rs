@@ -82,7 +82,7 @@ pub(super) async fn offer(
         let command = override_file::command(&paths, env_files, profiles, &remedies);
         let stack = Stack { project: &project, ..found.stack() };
         let (text, list) = override_file::text(&stack, &remedies, command.as_deref(), is_free);
-        list.iter().for_each(|text| out::note(text));
+        list.into_iter().for_each(out::warn);
         save(&name, command, &text)?;
     }
     all.retain(|it| !it.is_removable());

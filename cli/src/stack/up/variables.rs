@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::warnings;
 use crate::error::CliResult;
 use crate::out;
 use crate::stack::files::Found;
@@ -23,11 +24,9 @@ pub(super) fn inherit(found: &mut Found) -> CliResult<()> {
             let (label, own) =
                 (format!("{} {}", it.source, it.name), service.environment.get(&it.name));
             if it.value.is_none() {
-                out::note(&format!(
-                    "Ignoring {label}: a service's variable is UTF-8 without `{{{{`; put it in .env"
-                ));
+                out::warn(warnings::invalid_variable(label));
             } else if own.is_some_and(|own| *own != it.value && *own != it.replaces) {
-                out::note(&format!("Ignoring {label}: the project sets it for {service_name}"));
+                out::warn(warnings::overridden_variable(label, service_name));
             } else {
                 service.environment.insert(it.name.clone(), it.value.clone());
                 passed.push(label);

@@ -21,6 +21,7 @@ use std::time::{Duration, Instant, SystemTime};
 use ignore::WalkBuilder;
 use skep_build::{BuildFiles, is_generated};
 
+use super::warnings;
 use crate::out;
 
 /// Between these, polling takes about a twentieth of a core.
@@ -59,10 +60,7 @@ impl Watcher {
         if self.roots.insert(root.clone()) {
             let files = self.scan(&root);
             if files.len() == FILES_MAX {
-                out::note(&format!(
-                    "Warning: watching only {FILES_MAX} files in {}; list generated files in .gitignore",
-                    root.display()
-                ));
+                out::warn(warnings::too_many_files(FILES_MAX, root.display()));
             }
             for (path, stamp) in files {
                 self.snapshot.entry(path).or_insert(stamp);

@@ -4,7 +4,7 @@ use skep_api::OrderBy;
 
 use super::steps::{Program, Script};
 use super::{Launch, Planner, line_of};
-use crate::diagnostics::{Origin, Report};
+use crate::diagnostics::{Origin, Report, warnings};
 use crate::formats::script::Word;
 use crate::plan::dockerfile::supervisor;
 use crate::plan::follow::{Command, Reading, Scripts, Usage};
@@ -43,7 +43,7 @@ impl Planner<'_> {
             && (server.command.usage == Usage::Examined && self.app_of(server).is_some())
         {
             let Command { step, origin, .. } = &filter.command;
-            report.warn(origin, format!("`{}` does not get the server's output", step.shown()));
+            report.warn(origin, warnings::unpiped(step.shown()));
             all.pop();
             all.last_mut().into_iter().for_each(|it| it.command.usage = Usage::Fatal);
             reading.wrapper.get_or_insert((self.layout.origin.clone(), "|".to_owned()));

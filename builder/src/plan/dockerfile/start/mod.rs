@@ -15,11 +15,11 @@ mod steps;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use self::steps::{NOT_RUN, Script};
+use self::steps::Script;
 use super::files::{self, Context};
 use super::member::STANDALONE;
 use super::{Base, HOME, Layout, assumed, for_tools, native, packages};
-use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::diagnostics::{Error, Origin, Report, Result, warnings};
 use crate::facts::Facts;
 use crate::formats::names;
 use crate::formats::script::{Variables, Word};
@@ -125,8 +125,7 @@ impl Start {
         if (!is_in_place && layout.base == Base::Node && !variables.contains_key(MODE))
             && let Some(origin) = default_mode(facts)
         {
-            let text = format!("{MODE} is not set, so it is `development`, as this file assumes");
-            report.warn(&origin, text);
+            report.warn(&origin, warnings::development_mode());
             variables.insert(MODE.to_owned(), "development".to_owned());
         }
         Self {
@@ -411,7 +410,7 @@ impl Planner<'_> {
         match (server, self.command_and_unused(&plain, &root)) {
             (_, Err(reason)) if is_line => {
                 let text = format!("`{}` does not run: {reason}", self.service.name);
-                report.unknown(&origin, text, tools::advice(&step).unwrap_or(NOT_RUN).required());
+                report.unknown(&origin, text, tools::effect_without(&step));
             }
             (Ok(server), command)
                 if command.is_err() || (!is_job && !is_line && self.serves(&server, is_own)) =>

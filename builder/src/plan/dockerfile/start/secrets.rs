@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::{Launch, MODE, PORT, Planner, Start};
-use crate::diagnostics::{Origin, Report};
+use crate::diagnostics::{Origin, Report, warnings};
 use crate::formats::package::PACKAGE;
 use crate::plan::dockerfile::Base;
 use crate::plan::dockerfile::files::{Context, VIPER_ENV};
@@ -58,14 +58,11 @@ impl Planner<'_> {
                 let is_set =
                     |line: &str| service.variables.contains_key(line.trim_end_matches('='));
                 if !only_names(&text).lines().all(is_set) {
-                    let text = "no image has an env file; pass it to the service as a secret";
-                    report.warn(&Origin::file(name), text);
+                    report.warn(&Origin::file(name), warnings::env_file_omitted());
                 }
                 continue;
             }
-            report.note(format!(
-                "{name} stays out of the image; the service gets it as a secret at {target}"
-            ));
+            report.note(warnings::env_file_as_secret(&name, &target));
             if file.ends_with(ENV_FILE) {
                 self.take_values(&text, start);
             }

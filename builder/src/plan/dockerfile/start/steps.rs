@@ -13,9 +13,9 @@ use skep_api::variables::{SKEP_COMPANION, SKEP_CREATE_DIRECTORIES, SKEP_ENTRY_SC
 use skep_api::{CollectMap, EntryScript};
 
 use super::{Invocation, Launch, PORT, Planner, Start};
-use crate::diagnostics::{Effect, Origin, Report};
+use crate::diagnostics::{Origin, Report, warnings};
 use crate::formats::script::{self, Expansion, Variables};
-use crate::plan::dockerfile::{Base, files};
+use crate::plan::dockerfile::{Base, files, skipped};
 use crate::plan::follow::{self, Command, Usage, is_among};
 use crate::plan::kind::App;
 use crate::plan::launch::{self, Step};
@@ -30,27 +30,6 @@ const OFFERED: &str = ": awk base64 basename cat chmod chown cmp command cp curl
 const IDLE: &str = "chgrp chmod chown ulimit";
 /// With one of these in a word, a step works on a database, and need not run in each task.
 const ONCE: &str = "migrat upgrade seed loaddata fixture superuser reset";
-pub(super) const NOT_RUN: Effect = Effect::new(
-    "the app starts without that step",
-    "if it needs the step, run it elsewhere, or with `skep service run` if it is Python or JavaScript",
-);
-const NO_SCRIPT: Effect = Effect::new(
-    "the script does not run, except for the steps that it always reaches",
-    "remove that command from the script, or replace it with Python or JavaScript",
-);
-const GUESSED: Effect = Effect::new(
-    "it runs once for each update, in a task whose own files the server does not get",
-    "if it writes files for the server, mount a named volume at their directory",
-);
-
-const UNSET: Effect = Effect::new(
-    "its argument is empty or shorter, and may mean something else",
-    "export the variable for `skep up`, or set it in a compose file",
-);
-const APART: Effect = Effect::new(
-    "the programs share only volumes, and reach each other by their services' names instead of localhost",
-    "if they need more, start them in one program",
-);
 
 /// A command in the project's terms.
 #[derive(Clone)]
@@ -111,7 +90,7 @@ pub(super) fn require_variables(commands: &[Command], known: &Variables, report:
                 && !known.contains_key(name)
             {
                 let text = format!("`{}` gets no value for `${name}`", step.program());
-                report.unknown(origin, text, UNSET.required());
+                report.unknown(origin, text, warnings::UNSET);
             }
         }
     }
@@ -299,7 +278,10 @@ impl Planner<'_> {
         if let Some((origin, text)) =
             first.and(self.obstacle(script, &all, !start.launch.command.is_empty()))
         {
-            report.unknown(&origin, text, NO_SCRIPT);
+            // Without a doubt, each of its steps is known, and judged by itself.
+            let effect =
+                if script.doubt.is_some() { warnings::NO_SCRIPT } else { warnings::SPLIT_SCRIPT };
+            report.unknown(&origin, text, effect);
             first = None;
         }
         let (mut skipped, mut guard) = (Vec::new(), None::<Usage>);
@@ -317,7 +299,11 @@ impl Planner<'_> {
                 }
                 Ability::Command(words) if *is_certain && guard.is_none() && has_service => {
                     if !self.is_known(step, words) {
-                        report.list(origin, format!("`{shown}` is taken for a migration"), GUESSED);
+                        report.list(
+                            origin,
+                            format!("`{shown}` is taken for a migration"),
+                            warnings::GUESSED_MIGRATION,
+                        );
                     }
                     report.choose("migration", shown, origin);
                     self.add_migration(
@@ -332,7 +318,7 @@ impl Planner<'_> {
                 }
                 ability @ (Ability::Command(_) | Ability::InShell | Ability::Missing(_)) => {
                     guard = guard.or((*is_certain && is_guard(command)).then_some(command.usage));
-                    self.list(command, ability, report);
+                    self.list(command, ability, !start.launch.command.is_empty(), report);
                 }
                 ability => self.replace(command, ability, inherited, start, report),
             }
@@ -351,17 +337,25 @@ impl Planner<'_> {
         first.is_some() || main.is_none_or(|it| it.is_certain && guard.is_none())
     }
 
-    /// Names a step that does not run.
-    fn list(&self, command: &Command, ability: &Ability, report: &mut Report) {
+    /// Names a step that does not run, and stops the build unless the app works without it.
+    fn list(&self, command: &Command, ability: &Ability, is_job: bool, report: &mut Report) {
         let (Command { step, origin, .. }, shown) = (command, command.step.shown());
         let text = match ability {
             Ability::Missing(reason) => format!("`{shown}` does not run: {reason}"),
             _ => format!("`{shown}` does not run"),
         };
-        // The user's own compose file may have a service for it.
-        let stops = self.is_assumed && (self.service.is_generated || !command.is_background);
-        let effect = tools::advice(step).unwrap_or(NOT_RUN);
-        report.unknown(origin, text, if stops { effect.required() } else { effect });
+        // The user's own compose file may have a service for it, unless it is the server's proxy.
+        let is_apart = command.is_background
+            && !(self.service.is_generated && self.is_assumed)
+            && !(is_job || is_among("caddy httpd nginx", step.program()));
+        let is_dispensable = !self.is_assumed && skipped::is_dispensable(command);
+        let effect = if is_apart || is_dispensable {
+            warnings::DISPENSABLE
+        } else {
+            tools::effect_without(step)
+        };
+        let source = if self.is_assumed { String::new() } else { step.texts().join(" ") };
+        report.skip(origin, &text, &source, effect);
     }
 
     /// Has the build, the interpreter or another service do a step's work.
@@ -389,7 +383,7 @@ impl Planner<'_> {
                 report.list(
                     origin,
                     format!("`{}` runs as a service of its own", step.shown()),
-                    APART,
+                    warnings::APART,
                 );
                 variables.insert(SKEP_COMPANION.to_owned(), "1".to_owned());
                 let command = command.clone();
@@ -432,8 +426,7 @@ impl Planner<'_> {
             (origin.clone(), format!("`{}`", step.shown()))
         });
         report.choose("entry script", format!("runs in each task, for {cause}"), &origin);
-        let text = format!("{origin}: the entry script runs at each task's start, for {cause}");
-        report.note(text);
+        report.note(warnings::entry_script(origin, cause));
     }
 
     /// Gives the service the variable with which its tasks start in the shell.
