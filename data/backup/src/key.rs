@@ -9,7 +9,7 @@ use age::secrecy::ExposeSecret;
 use age::stream::StreamWriter;
 use age::{DecryptError, pq};
 use parking_lot::Mutex;
-use skep_api::{Error, ErrorKind, Result};
+use skep_api::{Error, ErrorKind, Result, SecretFormat};
 use zeroize::Zeroizing;
 
 /// The key that objects are encrypted to.
@@ -35,7 +35,7 @@ impl PublicKey {
     pub fn parse(text: &str) -> Result<Self> {
         let text = first_entry(text);
         let key = text.parse::<pq::Recipient>().map_err(|_| {
-            let message = match text.starts_with("AGE-SECRET-KEY-") {
+            let message = match text.starts_with(SecretFormat::BACKUP_KEY.prefix) {
                 true => "the recipient is a secret key; the swarm must get only the public key",
                 false => "the recipient is not a public key of the form `age1pq1...`",
             };
@@ -176,7 +176,8 @@ mod tests {
         let unfinished = object.clone();
         object.extend(encryptor.finish().unwrap());
 
-        assert!(object.starts_with(b"age-encryption.org/v1\n"));
+        let found = [&*String::from_utf8_lossy(&object), &key.to_file()].map(SecretFormat::find);
+        assert_eq!(found, [SecretFormat::BACKUP_OBJECT, SecretFormat::BACKUP_KEY].map(Some));
         assert!(!object.windows(16).any(|window| window == [7; 16]));
         assert_eq!(read(&key, &object), Ok(plaintext));
         let other = read(&SecretKey::generate(), &object);

@@ -11,9 +11,17 @@
 
 use std::time::Duration;
 
-use skep_api::{Id, IdGen, Node, Result, StoreGroup, StoreGroupFounder, human_duration};
+use skep_api::{Id, IdGen, Node, Note, Result, StoreGroup, StoreGroupFounder, human_duration};
 
 use crate::refused;
+
+// A recovery needs `--force`, with which the user gives up the writes of the lost copies.
+skep_api::warnings! {
+    note later_writes(age) = "this copy last changed {age}; any later write is lost";
+    note damaged_copy() = "this copy is damaged or incomplete; restore each store that refuses calls with `skep store restore`";
+    note later_copy(node, state) = "node {node} has {state} copy with later writes; once it is in that node's \
+        `worker/replicas/set-aside`, `skep store import` reads its intact stores";
+}
 
 /// A node's copy of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,13 +50,11 @@ impl Survivor {
         let age = self.age.map_or("at an unknown time".to_owned(), |age| {
             format!("{} ago", human_duration(age).to_lowercase())
         });
-        let mut warnings = vec![format!("this copy last changed {age}; any later write is lost")];
+        let mut warnings = vec![later_writes(age)];
         if !self.is_intact {
-            let damage = "this copy is damaged or incomplete; restore each store that refuses calls \
-                          with `skep store restore`";
-            warnings.push(damage.to_owned());
+            warnings.push(damaged_copy());
         }
-        warnings
+        Note::texts(warnings)
     }
 
     /// A warning for each of `copies` that has later writes than this one.
@@ -60,15 +66,12 @@ impl Survivor {
         let warning = |copy: &Self| {
             let (node, state) =
                 (host_name(copy.node), if copy.is_intact { "an intact" } else { "a damaged" });
-            format!(
-                "node {node} has {state} copy with later writes; once it is in that node's \
-                 `worker/replicas/set-aside`, `skep store import` reads its intact stores"
-            )
+            later_copy(node, state)
         };
         copies
             .iter()
             .filter(|it| it.group == self.group && it.position > self.position)
-            .map(warning)
+            .map(|copy| warning(copy).into())
             .collect()
     }
 

@@ -16,6 +16,7 @@
 
 mod health;
 mod log_retention;
+mod once;
 mod pause;
 mod pressure;
 mod recent_requests;
@@ -27,6 +28,7 @@ mod wanted;
 
 pub use health::{Health, HealthState};
 pub use log_retention::{LOG_AGE_MAX, RetainedLog, expired_logs};
+pub use once::Starts;
 pub use pause::{PAUSE_GRACE_MAX, step_paused};
 pub use pressure::{Pressure, Usage};
 pub use recent_requests::RecentRequests;

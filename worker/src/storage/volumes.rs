@@ -32,7 +32,9 @@ use cap_std::fs::Dir;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use skep_api::{Bytes, DirGrant, DirSource, Error, ErrorKind, Id, STACK_LABEL, Task, VolumeReport};
+use skep_api::{
+    Bytes, DirGrant, DirSource, Error, ErrorKind, Id, STACK_LABEL, Service, Task, VolumeReport,
+};
 use skep_durable::Replacement;
 use skep_storage::{DiskReserve, Space};
 use skep_wire::pb;
@@ -67,6 +69,8 @@ pub struct VolumeInfo {
     pub created_secs: u64,
     /// The task that an anonymous volume belongs to.
     pub anonymous_of: Option<Id<Task>>,
+    /// The service of the standalone task whose files it has.
+    pub kept_for: Option<Id<Service>>,
     /// The tasks that use it now.
     pub used_by: Vec<Id<Task>>,
 }
@@ -80,6 +84,7 @@ impl From<VolumeInfo> for pb::Volume {
             created_secs: volume.created_secs,
             anonymous: volume.anonymous_of.is_some(),
             anonymous_of: volume.anonymous_of.map(|task| task.to_string()).unwrap_or_default(),
+            kept_for: volume.kept_for.map(|service| service.to_string()).unwrap_or_default(),
             used_by: volume.used_by.iter().map(ToString::to_string).collect(),
             node: String::new(),
         }
@@ -183,6 +188,9 @@ struct Metadata {
     /// Set if an anonymous volume outlives that task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     kept: Option<kept::KeptMount>,
+    /// Whether it is deleted with its standalone task, as under `--rm`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_temporary: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     stack: Option<String>,
     /// The id of the owning tenant.
@@ -224,41 +232,6 @@ impl Volumes {
         let metadata = state.volumes.get(name);
         let metadata = metadata.ok_or_else(|| VolumeError::NotFound(name.to_owned()))?;
         Ok(self.info(name, metadata))
-    }
-
-    /// Removes a volume and all its data, unless a task uses it.
-    pub async fn remove(&self, name: &str) -> Result<(), VolumeError> {
-        self.remove_by(name, Self::take_away).await
-    }
-
-    /// Undoes [`Self::create`]. If the volume was missing before, it is missing again.
-    pub async fn undo_creation(&self, name: &str) -> Result<(), VolumeError> {
-        self.remove_by(name, Self::unlink).await
-    }
-
-    async fn remove_by(
-        &self,
-        name: &str,
-        take: fn(&Self, &mut State, &str) -> Result<PathBuf, VolumeError>,
-    ) -> Result<(), VolumeError> {
-        let doomed = {
-            let mut state = self.0.state.lock();
-            if !state.volumes.contains_key(name) {
-                return Err(VolumeError::NotFound(name.to_owned()));
-            }
-            if !state.tasks_known {
-                return Err(VolumeError::UseUnknown(name.to_owned()));
-            }
-            let users = self.users_of(name);
-            if !users.is_empty() {
-                return Err(VolumeError::InUse { name: name.to_owned(), users });
-            }
-            if let Some(kept) = &state.volumes[name].kept {
-                return Err(VolumeError::Kept { name: name.to_owned(), remover: kept.remover() });
-            }
-            take(self, &mut state, name)?
-        };
-        delete(name, doomed).await
     }
 
     /// Creates a volume. An existing one is left unchanged.
@@ -472,6 +445,7 @@ impl Volumes {
             labels: metadata.labels.clone(),
             created_secs: metadata.created_secs,
             anonymous_of: metadata.anonymous_of.as_deref().and_then(|task| task.parse().ok()),
+            kept_for: metadata.kept.as_ref().and_then(|it| it.keeper.service()),
             used_by: self.users_of(name),
         }
     }
@@ -536,7 +510,7 @@ fn read_all(root: &Path) -> io::Result<State> {
             if let Err(error) = remove_all(&entry.path()) {
                 tracing::warn!(%error, name, "cannot remove the remains of a volume");
             }
-        } else if is_name(&name) && entry.path().join(DATA).is_dir() {
+        } else if is_name(&name) && presence::has_data(&entry.path()) {
             if let Err(error) = fill::finish(&entry.path()) {
                 tracing::warn!(%error, name, "cannot finish filling a volume");
             }

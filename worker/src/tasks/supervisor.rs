@@ -9,6 +9,7 @@ mod faults;
 mod jobs;
 mod lifecycle;
 mod offline;
+mod once;
 mod pause;
 mod preparing;
 mod pressure;
@@ -21,7 +22,7 @@ mod trials;
 mod triggers;
 mod updates;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ use skep_runtime::{Outcome, lock_secret};
 use skep_store::NodeStores;
 use skep_worker_core::{
     Affected, Cause, Contact, Ending, Observed, Pressure, RecentRequests, ResumeAttempts, Run,
-    Schedules, Step, WantedSet,
+    Schedules, Starts, Step, WantedSet,
 };
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -108,6 +109,7 @@ pub(crate) struct Supervisor<E> {
     paused: pause::Paused,
     cache: CacheWriter,
     trials: trials::Trials,
+    started: once::StartMarks,
     schedules: Schedules,
     run_files: RunFiles,
     updates: updates::Updates,
@@ -183,6 +185,7 @@ impl<E: Engine> Supervisor<E> {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         Self {
             trials: trials::Trials::new(disk.dir().with_file_name("trials")),
+            started: once::StartMarks::open(disk.dir().with_file_name("started")),
             schedules: Schedules::default(),
             run_files: RunFiles(disk.dir().with_file_name("schedules")),
             cache: CacheWriter::new(disk, clock, parts.reports.clone()),
@@ -207,7 +210,7 @@ impl<E: Engine> Supervisor<E> {
     }
 
     /// Runs until `stop`, then stops all tasks, each within its grace period, without reporting it.
-    /// Managers still consider them running, and the node starts them again when it restarts.
+    /// Managers still consider them running, and the node starts them again if they [may](Starts).
     pub(crate) async fn run(
         mut self,
         mut assignments: mpsc::Receiver<Assignments>,
@@ -294,8 +297,12 @@ impl<E: Engine> Supervisor<E> {
         for id in &affected.tasks {
             if let Some(task) = self.wanted.task(*id) {
                 let contact = self.contact();
-                let entry =
-                    self.tasks.entry(*id).or_insert_with(|| Box::new(Entry::new(task, contact)));
+                let entry = self.tasks.entry(*id).or_insert_with(|| {
+                    let mut entry = Box::new(Entry::new(task, contact));
+                    entry.seen.run =
+                        self.wanted.first_run(task, self.started.has(*id), clock::steady());
+                    entry
+                });
                 entry.seen.stop_grace = task.grant.stop_grace;
                 entry.labels.extend(task.grant.labels.clone());
                 self.parts.fabric.outside().regrant(*id, &task.grant);
@@ -316,16 +323,6 @@ impl<E: Engine> Supervisor<E> {
             let troubles = self.parts.publisher.set(self.wanted.ports().cloned()).await;
             self.ports_tried(troubles);
         }
-    }
-
-    /// Deletes the data of tasks that were removed while this process was not running.
-    fn remove_unlisted(&self) {
-        let listed: BTreeSet<Id<Task>> =
-            self.wanted.tasks().map(|task| task.task).chain(self.tasks.keys().copied()).collect();
-        on_disk(|| {
-            self.parts.volumes.retain(&listed);
-            self.parts.logs.retire_unlisted();
-        });
     }
 
     /// Resends statuses that managers lack: reports can be lost with a manager or a session.
@@ -420,8 +417,10 @@ impl<E: Engine> Supervisor<E> {
         while let Some((step, entry)) = self.next_step(id).zip(self.tasks.get_mut(&id)) {
             let _span = entry.span.clone().entered();
             let wanted = self.wanted.wanted(id, self.cache.now());
-            // A restore waits for a scheduled run, as for any job.
-            let is_run = self.schedules.has(id) && entry.running.is_some();
+            // A restore waits for a run that it must not repeat, as for any job.
+            let is_once =
+                self.wanted.task(id).is_some_and(|it| self.wanted.starts(it) == Starts::Once);
+            let is_run = (is_once || self.schedules.has(id)) && entry.running.is_some();
             let step = if is_run { step } else { self.paused.step(id, wanted, &entry.seen, step) };
             let is_resuming = entry.seen.is_resuming() && !self.schedules.has(id);
             let is_covered = self.wanted.is_covered_by_stand_in(id);
@@ -472,18 +471,6 @@ impl<E: Engine> Supervisor<E> {
         }
     }
 
-    fn remove(&mut self, id: Id<Task>) {
-        self.tasks.remove(&id);
-        self.outbox.remove(&id);
-        self.parts.present.forget(id);
-        self.parts.reports.forget(id);
-        self.parts.volumes.release(id);
-        on_disk(|| {
-            self.parts.volumes.remove_of(id);
-            self.parts.logs.retire(id);
-        });
-    }
-
     async fn end_all(mut self) {
         // Refuses further locks.
         drop(self.updates);
@@ -502,6 +489,9 @@ impl<E: Engine> Supervisor<E> {
             }
         });
         futures_util::future::join_all(ends).await;
+        let starts = |id| self.wanted.task(id).map(|task| self.wanted.starts(task));
+        self.started.remove_where(|id| starts(id) == Some(Starts::Resumable));
+        on_disk(|| self.parts.volumes.mark_idle(|_| true));
         self.parts.publisher.finish().await;
         self.parts.present.clear();
     }

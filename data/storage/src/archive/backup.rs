@@ -44,6 +44,9 @@ const ARRIVALS_MAX: usize = 100_000;
 /// How far a file's times may lag behind the clock.
 const TIME_STEP: Duration = Duration::from_secs(1);
 
+/// An export copies the files that changed this recently before it reads them. Copying all would double its time.
+const EXPORT_COPIES_WITHIN: Duration = Duration::from_secs(3600);
+
 /// What the archive has.
 #[derive(Hash)]
 enum Mark<'a> {
@@ -67,6 +70,8 @@ struct Walk<'a> {
     budget: PathBudget,
     has_changed_directory: bool,
     needs_copies: bool,
+    /// Whether a torn database or an unreadable file fails the archive. A backup reports them instead.
+    is_export: bool,
     /// The entry that an error is about.
     current: String,
 }
@@ -82,6 +87,16 @@ impl Space {
     ) -> Result<bool, Error> {
         run(self, Writer::of_volume(archive, warn), copies_since)
     }
+
+    /// Archives the volume for a user, with each database as of one transaction, or fails.
+    pub fn export_live(
+        &self,
+        archive: &mut dyn Write,
+        warn: &mut dyn FnMut(String),
+    ) -> Result<(), Error> {
+        let writer = Writer::of_path("", None, archive, warn);
+        run(self, writer, SystemTime::now().checked_sub(EXPORT_COPIES_WITHIN)).map(drop)
+    }
 }
 
 /// Returns whether a file changed that was not recent enough to be copied first.
@@ -90,7 +105,9 @@ pub(super) fn run<'a>(
     writer: Writer<'a>,
     copies_since: Option<SystemTime>,
 ) -> Result<bool, Error> {
+    let is_export = writer.links.is_none();
     let mut walk = Walk {
+        is_export,
         space,
         writer,
         began: SystemTime::now(),
@@ -103,7 +120,8 @@ pub(super) fn run<'a>(
         needs_copies: false,
         current: "/".to_owned(),
     };
-    walk.run().map_err(|error| failed("back up", &walk.current, &error))?;
+    let action = if is_export { "export" } else { "back up" };
+    walk.run().map_err(|error| failed(action, &walk.current, &error))?;
     Ok(walk.needs_copies)
 }
 
@@ -177,6 +195,9 @@ impl Walk<'_> {
                 continue;
             };
             if path.len() > PATH_MAX || path.matches('/').count() > DEPTH_MAX {
+                if self.is_export {
+                    return Err(io::ErrorKind::InvalidFilename.into());
+                }
                 self.skip(&path, "the path is too long");
                 continue;
             }
@@ -188,7 +209,9 @@ impl Walk<'_> {
                     self.visit(&Source { parent, name, file }, &found, &path)?
                 }
                 Ok(None) => {}
-                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                Err(error)
+                    if error.kind() == io::ErrorKind::PermissionDenied && !self.is_export =>
+                {
                     self.skip(&path, "the daemon may not read it");
                 }
                 Err(error) => return Err(error),
@@ -281,6 +304,10 @@ impl Walk<'_> {
             self.writer.append(&name, &stat(&part.found, Kind::File)?, &mut part.content()?)?;
         }
         if is_torn || capture.has_changed()? {
+            if self.is_export && capture.is_database {
+                let why = "the database changed while it was read; try again, or stop its tasks";
+                return Err(io::Error::other(why));
+            }
             self.needs_copies |= !capture.is_recent;
             let kind = if capture.is_database { "database " } else { "" };
             self.writer.warn(format!("{kind}{path:?} changed while it was read"));

@@ -24,6 +24,7 @@ use crate::failure::Failure;
 use crate::filters::Params;
 use crate::json::Json;
 use crate::service::{Read, read_new};
+use crate::warnings;
 
 /// The fields that are unsafe to ignore, with the fix.
 const REFUSED: [(&str, &str); 6] = [
@@ -135,7 +136,7 @@ fn read(mut body: Value, headers: &HeaderMap) -> Result<Read, Failure> {
     if host.auto_remove && !is_attached {
         warnings.push(standalone::REMOVE_WARNING.to_owned());
     }
-    warnings.extend(unused(&body).map(|field| format!("{} has no effect", excerpt(field))));
+    warnings.extend(unused(&body).map(|field| warnings::unknown_field(excerpt(field)).into()));
     Ok(Read { spec, warnings })
 }
 

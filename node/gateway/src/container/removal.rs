@@ -77,6 +77,20 @@ pub(super) async fn remove(api: &Api, service: Id<Service>) -> Result<(), Failur
     or_removed(service, removal.await, ())
 }
 
+/// Removes the anonymous volumes of a stopped container, if the caller has any rights to volumes.
+pub(super) async fn remove_volumes(api: &Api, service: Id<Service>) -> Result<(), Failure> {
+    let listed = match api.node().list_volumes(pb::ListVolumesRequest::default()).await {
+        Err(status) if status.code() == tonic::Code::PermissionDenied => return Ok(()),
+        listed => listed?.into_inner().volumes,
+    };
+    for pb::Volume { name, .. } in
+        listed.into_iter().filter(|it| it.kept_for == service.to_string())
+    {
+        api.node().remove_volume(pb::VolumeByName { name, force: true, with_task: true }).await?;
+    }
+    Ok(())
+}
+
 /// The outcome of a request, or `done` if it failed only because another request removed the container.
 pub(super) fn or_removed<T>(
     service: Id<Service>,

@@ -103,6 +103,9 @@ pub(crate) async fn remove(
         if !runs || flag(&params, "force") {
             // This frees its ports, but a lost node must not prevent the removal.
             let _ = standalone::halt(&api, task.service, &spec, Some(Duration::ZERO)).await;
+            if flag(&params, "v") {
+                removal::remove_volumes(&api, task.service).await?;
+            }
             removal::remove(&api, task.service).await?;
             return Ok(StatusCode::NO_CONTENT);
         }

@@ -2,7 +2,7 @@
 //!
 //! | task | its files pass to | they are deleted |
 //! |---|---|---|
-//! | a standalone task | the next task of its service | once the service and its tasks are gone |
+//! | a standalone task | the next task of its service | once the service and its tasks are gone; volumes only with `rm -v` or `--rm` |
 //! | a stack's task on the node of `skep up` | the next task of the same slot and service name | with the node's data |
 //! | any other, or a user's command | no task | with the task |
 //!
@@ -14,10 +14,10 @@ use std::{fs, io};
 use cap_std::fs::Dir;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use skep_api::{Assignment, DirSource, Error, Id, Service};
+use skep_api::{Assignment, DirSource, Error, Id, Service, standalone};
 use skep_runtime::{ImageListing, follow_image, list_image};
 
-use super::{DATA, Volumes, anonymous_name, io_error, write_metadata};
+use super::{DATA, Metadata, Volumes, anonymous_name, io_error, write_metadata};
 
 /// How the name of a standalone task's keeper begins. The ID of its service follows.
 const STANDALONE: &str = "service-";
@@ -31,7 +31,7 @@ pub(crate) struct Keeper(pub(super) String);
 /// The mount that a kept volume is for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KeptMount {
-    keeper: Keeper,
+    pub(super) keeper: Keeper,
     target: String,
 }
 
@@ -57,13 +57,16 @@ impl KeptMount {
     /// The command that deletes the volume.
     pub(super) fn remover(&self) -> String {
         match self.keeper.service() {
-            Some(service) => format!("skep rm {service}"),
+            Some(service) => format!("skep rm --volumes {service}"),
             None => "skep down --volumes".to_owned(),
         }
     }
 }
 
 impl Volumes {
+    /// Docker's label for a volume without a chosen name, which a prune takes even without `--all`.
+    pub const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
+
     /// Makes this the node of `skep up`, if `keeps` is set.
     pub(crate) fn keeping_files_of_stacks(self, keeps: bool) -> Self {
         self.0.state.lock().keeps_files_of_stacks = keeps;
@@ -72,7 +75,7 @@ impl Volumes {
 
     /// Applies the module's table. Blocks.
     pub(crate) fn keeper(&self, task: &Assignment) -> Option<Keeper> {
-        if task.grant.labels.contains_key(skep_api::standalone::LABEL) {
+        if task.grant.labels.contains_key(standalone::LABEL) {
             return (!task.grant.is_attached)
                 .then(|| Keeper(format!("{STANDALONE}{}", task.service)));
         }
@@ -85,6 +88,8 @@ impl Volumes {
 
     /// Replaces each anonymous volume in the task's grant with the one of its keeper, by name. Blocks.
     pub(crate) fn inherit(&self, task: &mut Assignment, keeper: &Keeper) -> Result<(), Error> {
+        let is_temporary =
+            task.grant.labels.get(standalone::LABEL).is_some_and(|it| it == standalone::REMOVE);
         for dir in task.grant.dirs.iter_mut().filter(|it| it.source == DirSource::Anonymous) {
             let mount = KeptMount { keeper: keeper.clone(), target: dir.path.clone() };
             let name = match self.kept_for(&mount) {
@@ -92,7 +97,10 @@ impl Volumes {
                 None => {
                     let name = anonymous_name(task.task, &dir.path);
                     self.claim_one(&name, Some(task.task), &task.grant.storage)?;
-                    self.keep(&name, mount).map_err(io_error("keep", &name))?;
+                    let keep = |it: &mut Metadata| {
+                        (it.kept, it.is_temporary) = (Some(mount), is_temporary)
+                    };
+                    self.change(&name, keep).map_err(io_error("keep", &name))?;
                     name
                 }
             };
@@ -147,9 +155,26 @@ impl Volumes {
         of_volumes.chain(of_layers).filter_map(Keeper::service).collect()
     }
 
-    /// Deletes the files of the standalone tasks whose services are not among `services`.
+    /// Deletes the files of the standalone tasks whose services are not among `services`. Their volumes
+    /// stay, like those of `volume create` without a name.
     pub(crate) fn retain_standalone(&self, services: &BTreeSet<Id<Service>>) {
-        self.remove_where(|it| it.kept.as_ref().is_some_and(|it| it.keeper.is_removed(services)));
+        self.remove_where(|it| {
+            it.is_temporary && it.kept.as_ref().is_some_and(|it| it.keeper.is_removed(services))
+        });
+        let left = self.list().into_iter();
+        for name in left
+            .filter(|it| it.kept_for.is_some_and(|id| !services.contains(&id)))
+            .map(|it| it.name)
+        {
+            let room = self.0.state.lock().check_room_for(&name).map_err(io::Error::other);
+            let release = |it: &mut Metadata| {
+                (it.kept, it.anonymous_of) = (None, None);
+                it.labels.insert(Self::ANONYMOUS_LABEL.to_owned(), String::new());
+            };
+            if let Err(error) = room.and_then(|()| self.change(&name, release)) {
+                tracing::warn!(volume = name, %error, "cannot release the volume of a removed task");
+            }
+        }
         self.retain_layers(services);
         self.retain_marks(services);
     }
@@ -160,11 +185,13 @@ impl Volumes {
         found.map(|(name, _)| name.clone())
     }
 
-    fn keep(&self, name: &str, mount: KeptMount) -> io::Result<()> {
+    fn change(&self, name: &str, change: impl FnOnce(&mut Metadata)) -> io::Result<()> {
         let mut state = self.0.state.lock();
         let stored = state.volumes.get_mut(name).ok_or(io::ErrorKind::NotFound)?;
-        let next = super::Metadata { kept: Some(mount), ..stored.clone() };
+        let mut next = stored.clone();
+        change(&mut next);
         write_metadata(&self.0.root.join(name), &next)?;
+        self.note_change(&next);
         *stored = next;
         Ok(())
     }
@@ -233,10 +260,10 @@ mod tests {
         volumes.retain(&BTreeSet::new());
         volumes.retain_standalone(&[Id::from_u128(7)].into());
         let refusal = volumes.remove("first").await.unwrap_err().to_string();
-        assert!(refusal.contains("`skep rm 0000000000000000000000007`"), "{refusal}");
+        assert!(refusal.contains("`skep rm --volumes 0000000000000000000000007`"), "{refusal}");
 
         let mut next = task(2, "app.1", "");
-        next.grant.labels.insert(skep_api::standalone::LABEL.into(), "keep".into());
+        next.grant.labels.insert(standalone::LABEL.into(), "keep".into());
         let keeper = volumes.keeper(&next).unwrap();
         volumes.inherit(&mut next, &keeper).unwrap();
         assert_eq!(next.grant.dirs[0].source, DirSource::Volume("first".into()));
@@ -246,7 +273,38 @@ mod tests {
         image.write("code", "new").unwrap();
         volumes.follow("first", "app:1@sha256:2", Some(&image)).unwrap();
         assert_eq!(fs::read(volume.join("_data/code")).unwrap(), b"new");
+        volumes.release(next.task);
         volumes.retain_standalone(&BTreeSet::new());
-        assert_eq!(volumes.list(), []);
+        let reopened = Volumes::open(root.path(), NO_RESERVE).unwrap();
+        reopened.retain(&BTreeSet::new());
+        assert!(reopened.list()[0].labels.contains_key(Volumes::ANONYMOUS_LABEL));
+        assert!(volume.join("_data/code").exists());
+        reopened.remove("first").await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_volume_leaves_with_its_standalone_task_only_on_request() {
+        for (mark, is_named, left) in [("keep", false, 1), ("keep", true, 0), ("remove", false, 0)]
+        {
+            let root = tempfile::tempdir().unwrap();
+            let (volumes, mut task) =
+                (Volumes::open(root.path(), NO_RESERVE).unwrap(), task(1, "app.1", ""));
+            task.grant.labels.insert(standalone::LABEL.into(), mark.into());
+            let keeper = volumes.keeper(&task).unwrap();
+            volumes.inherit(&mut task, &keeper).unwrap();
+            volumes.release(task.task);
+            let volumes = Volumes::open(root.path(), NO_RESERVE).unwrap();
+            volumes.retain(&BTreeSet::new());
+            let volume = volumes.list().remove(0);
+            assert_eq!(volume.kept_for, Some(task.service));
+            let stored =
+                fs::read_to_string(volume.mountpoint.with_file_name("volume.json")).unwrap();
+            assert_eq!(stored.contains(r#""is_temporary":true"#), mark == "remove");
+            if is_named {
+                volumes.remove_kept(&volume.name).await.unwrap();
+            }
+            volumes.retain_standalone(&BTreeSet::new());
+            assert_eq!(volumes.list().len(), left, "{mark} {is_named}");
+        }
     }
 }

@@ -69,7 +69,10 @@ impl Volumes {
         self.check_recorded(grant)?;
         for dir in dirs {
             match &dir.source {
-                DirSource::Volume(name) if is_name(name) => self.claim_one(name, None, grant)?,
+                DirSource::Volume(name) if is_name(name) => {
+                    self.claim_one(name, None, grant)?;
+                    self.mark_in_use(name);
+                }
                 DirSource::Anonymous => {
                     self.claim_one(&anonymous_name(task, &dir.path), Some(task), grant)?;
                 }

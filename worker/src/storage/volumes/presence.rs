@@ -2,12 +2,22 @@
 //!
 //! A removal leaves a mark until the managers have heard of it. They name the volumes that must exist in
 //! each task's grant, so that this also holds while the node is offline.
+//!
+//! A disk may also be mounted at the data directory itself, so an empty one counts only if its tasks
+//! can have emptied it:
+//!
+//! | the volume's last task | an empty data directory is |
+//! |---|---|
+//! | has left it empty, or it has had none | present |
+//! | has left files in it | missing |
+//! | still runs, or ended with its daemon | present if it is the directory that the task got |
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use skep_api::{Error, ErrorKind, StorageGrant, VolumeReport};
+use skep_api::{Error, ErrorKind, Id, StorageGrant, Task, VolumeReport};
 
 use super::{DATA, State, VolumeError, Volumes, is_name, read_metadata};
 
@@ -15,8 +25,40 @@ use super::{DATA, State, VolumeError, Volumes, is_name, read_metadata};
 pub(super) const REMOVAL_MARK: &str = ".gone-";
 /// The prefix of a volume's directory that had lost its data directory.
 const REMAINS: &str = ".remains-";
+/// The file beside a volume's data. It has [`HAS_FILES`], or the [`identity`] of a directory in use.
+pub(super) const CONTENT_MARK: &str = "content.mark";
+const HAS_FILES: &str = "files";
 
 impl Volumes {
+    /// Notes that a task is about to use a named volume. Blocks.
+    pub(super) fn mark_in_use(&self, name: &str) {
+        let volume = self.0.root.join(name);
+        if self.is_named(name) {
+            // Without a mark, as on a full disk, an empty directory is present.
+            let _ = skep_durable::remove_if_exists(&volume.join(CONTENT_MARK))
+                .and_then(|()| fs::write(volume.join(CONTENT_MARK), identity(&volume)?));
+        }
+    }
+
+    /// Notes the content of the named volumes whose tasks have all ended. Blocks.
+    pub(crate) fn mark_idle(&self, has_ended: impl Fn(Id<Task>) -> bool) {
+        let users = self.0.users.lock();
+        let idle = users.iter().filter(|(_, tasks)| tasks.iter().all(|task| has_ended(*task)));
+        let idle = Vec::from_iter(idle.map(|(name, _)| name.clone()));
+        drop(users);
+        for name in idle.iter().filter(|name| self.is_named(name) && self.is_on_disk(name)) {
+            let volume = self.0.root.join(name);
+            let _ = fs::write(
+                volume.join(CONTENT_MARK),
+                if is_empty(&volume) { "" } else { HAS_FILES },
+            );
+        }
+    }
+
+    fn is_named(&self, name: &str) -> bool {
+        self.0.state.lock().volumes.get(name).is_some_and(|it| it.anonymous_of.is_none())
+    }
+
     /// Fails while a volume of a task is missing. Blocks.
     pub(crate) fn check_recorded(&self, grant: &StorageGrant) -> Result<(), Error> {
         let is_missing =
@@ -40,7 +82,7 @@ impl Volumes {
     }
 
     fn is_on_disk(&self, name: &str) -> bool {
-        is_name(name) && self.0.root.join(name).join(DATA).is_dir()
+        is_name(name) && has_data(&self.0.root.join(name))
     }
 
     /// Follows a disk that was mounted or unmounted while the daemon runs.
@@ -101,10 +143,28 @@ impl State {
     }
 }
 
-/// Frees the name of a volume that has lost its data directory, and keeps whatever is left of it.
+/// Whether the directory of a volume has its data. See the module's table.
+pub(super) fn has_data(volume: &Path) -> bool {
+    let mark = || fs::read_to_string(volume.join(CONTENT_MARK)).unwrap_or_default();
+    let admits = |mark: String| mark.is_empty() || identity(volume).is_ok_and(|it| it == mark);
+    volume.join(DATA).is_dir() && (!is_empty(volume) || admits(mark()))
+}
+
+fn is_empty(volume: &Path) -> bool {
+    fs::read_dir(volume.join(DATA)).is_ok_and(|mut files| files.next().is_none())
+}
+
+/// Tells a data directory from another at its path. A device's number may change with each boot.
+fn identity(volume: &Path) -> io::Result<String> {
+    let found = fs::metadata(volume.join(DATA))?;
+    let born = found.created().ok().and_then(|it| it.duration_since(std::time::UNIX_EPOCH).ok());
+    Ok(format!("{} {}", found.ino(), born.unwrap_or_default().as_nanos()))
+}
+
+/// Frees the name of a volume that has lost its data, and keeps whatever is left of it.
 pub(super) fn clear_name(root: &Path, name: &str) -> io::Result<()> {
     let path = root.join(name);
-    if !path.exists() || path.join(DATA).is_dir() {
+    if !path.exists() || has_data(&path) {
         return Ok(());
     }
     let remains = root.join(format!("{REMAINS}{}", crate::clock::now().as_nanos()));
@@ -147,6 +207,50 @@ mod tests {
         assert!(may_start(&rebooted) && may_start(&open()), "removed while offline");
         rebooted.forget_removals(&grant.recorded_volumes);
         assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn an_empty_data_directory_is_missing_unless_its_tasks_can_have_emptied_it() {
+        for (steps, is_present) in [
+            ("start write stop empty", false),
+            ("start write stop unmount", false),
+            ("start write unmount", false),
+            ("start write unmount stop", false),
+            ("start write stop unmount mount", true),
+            ("start write empty", true),
+            ("start write empty stop unmount", true),
+            ("start write stop start empty", true),
+            ("unmount", true),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            let open = || Volumes::open(root.path(), NO_RESERVE).unwrap();
+            let (volumes, task, mut grant) = (open(), Id::from_u128(1), StorageGrant::default());
+            grant.recorded_volumes.push("v".to_owned());
+            let data = volumes.create("v", Default::default()).unwrap().mountpoint;
+            let (file, disk) = (data.join("file"), root.path().join(".disk"));
+            let (path, source) = ("/d".into(), skep_api::DirSource::Volume("v".into()));
+            let dirs =
+                [skep_api::DirGrant { path, source, read_only: false, size: None, subpath: None }];
+            for step in steps.split(' ') {
+                match step {
+                    "start" => {
+                        volumes.hold(task, &dirs);
+                        volumes.claim(task, &dirs, &grant).unwrap();
+                    }
+                    "stop" => volumes.mark_idle(|it| it == task),
+                    "write" => fs::write(&file, "1").unwrap(),
+                    "empty" => fs::remove_file(&file).unwrap(),
+                    "mount" => fs::rename(&disk, &data).unwrap(),
+                    _ => fs::rename(&data, &disk).and_then(|()| fs::create_dir(&data)).unwrap(),
+                }
+            }
+            for volumes in [&open(), &volumes] {
+                let found = (volumes.check_recorded(&grant).is_ok(), volumes.inspect("v").is_ok());
+                assert_eq!(found, (is_present, is_present), "{steps}");
+            }
+            volumes.claim(task, &dirs, &StorageGrant::default()).unwrap();
+            assert!(open().check_recorded(&grant).is_ok(), "{steps}: it was abandoned");
+        }
     }
 
     #[test]

@@ -1,14 +1,57 @@
-//! Deletes a volume's files. Guests can nest directories to any depth, so it never descends more than
-//! one level.
+//! Removes volumes. Guests can nest directories to any depth, so the deletion of their files never
+//! descends more than one level.
 
 use std::ffi::OsStr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use cap_std::ambient_authority;
 use cap_std::fs::Dir;
 
-use super::DELETING;
+use super::{DELETING, State, VolumeError, Volumes, delete};
+
+impl Volumes {
+    /// Removes a volume and all its data, unless a task uses it or can start again with it.
+    pub async fn remove(&self, name: &str) -> Result<(), VolumeError> {
+        self.remove_by(name, |volumes, state, name| match &state.volumes[name].kept {
+            Some(kept) => Err(VolumeError::Kept { name: name.to_owned(), remover: kept.remover() }),
+            None => volumes.take_away(state, name),
+        })
+        .await
+    }
+
+    /// Removes the volume of a stopped task that is about to be removed too.
+    pub async fn remove_kept(&self, name: &str) -> Result<(), VolumeError> {
+        self.remove_by(name, Self::take_away).await
+    }
+
+    /// Undoes [`Self::create`]. If the volume was missing before, it is missing again.
+    pub async fn undo_creation(&self, name: &str) -> Result<(), VolumeError> {
+        self.remove_by(name, Self::unlink).await
+    }
+
+    async fn remove_by(
+        &self,
+        name: &str,
+        take: fn(&Self, &mut State, &str) -> Result<PathBuf, VolumeError>,
+    ) -> Result<(), VolumeError> {
+        let doomed = {
+            let mut state = self.0.state.lock();
+            if !state.volumes.contains_key(name) {
+                return Err(VolumeError::NotFound(name.to_owned()));
+            }
+            if !state.tasks_known {
+                return Err(VolumeError::UseUnknown(name.to_owned()));
+            }
+            let users = self.users_of(name);
+            if !users.is_empty() {
+                return Err(VolumeError::InUse { name: name.to_owned(), users });
+            }
+            take(self, &mut state, name)?
+        };
+        delete(name, doomed).await
+    }
+}
 
 /// Removes a directory tree of any depth. Nested directories are moved up to the first level, so that
 /// neither descriptors nor the stack are exhausted.

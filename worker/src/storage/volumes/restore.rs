@@ -158,6 +158,9 @@ impl Volumes {
             (fs::metadata(staged).map_err(io_error("replace", name))?.mode() & 0o777) | special;
         set_mode(staged, mode | 0o200).map_err(io_error("replace", name))?;
         self.set_filled(&mut state, name).map_err(io_error("replace", name))?;
+        // The archive may be empty.
+        let mark = data.with_file_name(super::presence::CONTENT_MARK);
+        skep_durable::remove_if_exists(&mark).map_err(io_error("replace", name))?;
         let is_unlocked = old & 0o200 == 0 && set_mode(&data, old | 0o200).is_ok();
         // A plain rename replaces only an empty directory.
         let swapped = match fs::rename(staged, &data) {

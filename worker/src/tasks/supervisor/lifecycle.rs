@@ -8,7 +8,7 @@ use skep_api::{
     Assignment, Error, HealthGrant, Id, Task, TaskError, TaskState, Verdict, WorkloadKind,
 };
 use skep_runtime::{Outcome, Output, Plan};
-use skep_worker_core::{Cause, Pressure, Run, shortened_grace};
+use skep_worker_core::{Cause, Pressure, Run, Starts, shortened_grace};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -95,6 +95,13 @@ impl<E: Engine> Supervisor<E> {
     }
 
     pub(super) fn start(&mut self, id: Id<Task>) {
+        // A standby task stands for a new one each time that it is woken.
+        let task = self.wanted.task(id).filter(|it| self.woken.get(&it.service) != Some(&id));
+        let starts = task.map_or(Starts::Many, |task| self.wanted.starts(task));
+        if starts != Starts::Many && !self.started.add(id) && starts == Starts::Once {
+            let error = Error::invalid("it was interrupted, and its restart condition is none");
+            return self.refuse_start(id, error);
+        }
         let verdict = self.tasks.get(&id).and_then(|entry| entry.seen.status.verdict);
         if let (Some(Verdict::Unconfirmed), Some(task)) = (verdict, self.wanted.task(id))
             && let Some(slot) = self.wanted.assigned_grant(id).and_then(|it| it.slot.as_ref())
@@ -266,6 +273,7 @@ impl<E: Engine> Supervisor<E> {
         entry.seen.has_served =
             self.parts.fabric.members([id].into_iter()).iter().any(|it| it.has_served());
         self.parts.fabric.leave(id);
+        super::on_disk(|| self.parts.volumes.mark_idle(|user| user == id));
         self.parts.volumes.release(id);
     }
 }

@@ -1,4 +1,4 @@
-//! Applies the assignments that concern tenants' and standalone tasks' data, and reports the progress of downloads.
+//! Applies the assignments that concern tasks' data, and reports the progress of downloads.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -51,6 +51,31 @@ impl<E: Engine> Supervisor<E> {
             self.parts.stores.purge(tombstone);
         }
         self.parts.engine.purge(all.0.iter().map(|tombstone| tombstone.tenant.clone()).collect());
+    }
+
+    /// Forgets a task, and deletes its data.
+    pub(super) fn remove(&mut self, id: Id<Task>) {
+        self.tasks.remove(&id);
+        self.outbox.remove(&id);
+        self.parts.present.forget(id);
+        self.parts.reports.forget(id);
+        self.parts.volumes.release(id);
+        self.started.remove_where(|task| task == id);
+        on_disk(|| {
+            self.parts.volumes.remove_of(id);
+            self.parts.logs.retire(id);
+        });
+    }
+
+    /// Deletes the data of tasks that were removed while this process was not running.
+    pub(super) fn remove_unlisted(&mut self) {
+        let listed: BTreeSet<Id<Task>> =
+            self.wanted.tasks().map(|task| task.task).chain(self.tasks.keys().copied()).collect();
+        self.started.remove_where(|task| !listed.contains(&task));
+        on_disk(|| {
+            self.parts.volumes.retain(&listed);
+            self.parts.logs.retire_unlisted();
+        });
     }
 
     /// Deletes the files of the standalone tasks that were removed. Only the managers' assignments

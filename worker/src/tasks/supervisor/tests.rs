@@ -5,6 +5,7 @@ mod pause;
 mod stopping;
 mod timeouts;
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
 

@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_api::membership::PROTOCOL_LEVEL;
 use skep_api::{Id, Mode, Node};
 
 use super::{has_sibling, last_run, ran_at, slot_of};
@@ -14,8 +15,8 @@ use crate::query::mounts::{Mounts, has_volumes};
 use crate::query::moves::active;
 use crate::state::labels::named_volumes;
 use crate::state::{
-    Change, CopyCause, EarlierCopy, FEATURE_LEVEL, HeldVolume, NodeVolumes, OldVolume, View,
-    Volume, VolumeHome, copy_key,
+    Change, CopyCause, EarlierCopy, HeldVolume, NodeVolumes, OldVolume, View, Volume, VolumeHome,
+    copy_key,
 };
 
 /// The feature level from which a stored state has the homes of its slots.
@@ -113,7 +114,7 @@ pub(crate) fn migrate(view: &View) -> Vec<Change> {
 
 /// The volumes that tasks have used on a node of an earlier release, which may never have reported them.
 pub(super) fn unreported(view: &View, node: Id<Node>) -> BTreeMap<String, HeldVolume> {
-    let reports = |node: &&Node| node.description.level >= FEATURE_LEVEL;
+    let reports = |node: &&Node| node.description.level >= PROTOCOL_LEVEL;
     let mut volumes = BTreeMap::new();
     let Some(node) = view.node(node).filter(|node| !reports(node)) else { return volumes };
     for volume in view.volumes().iter().filter(|it| it.node == node.id && !it.is_removed) {

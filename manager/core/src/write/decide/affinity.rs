@@ -1,6 +1,6 @@
 //! Places a task on the node that has the data of its named volumes.
 //!
-//! The data is on the slot's [home](Home). A slot without a usable home looks for
+//! The data is on the slot's [home](Home), which a new slot [adopts](adopt). A slot without a usable home looks for
 //! [volumes of the same names](crate::write::volumes::copies). The first row that applies decides.
 //!
 //! | the node with the data | `preferred` | `required`, the default |
@@ -13,13 +13,14 @@
 //! | was stopped in an orderly way, [a few minutes](reboots) ago at most | the task waits | the same |
 //! | has no room beside the slot's previous task | the task waits | the same |
 //! | was lost, and a rebuild has yet to restore its copy | the task waits | the same |
-//! | was removed, and another node has a copy that the slot did not leave behind | the task goes there | the same |
 //! | is down, drained or removed, or fails a filter | the task moves | the task waits |
 //!
 //! A task that moves gets a [warning](crate::write::volumes::warning), and never an earlier copy. If an update
 //! could not take the data along, its automatic rollback returns to the earlier home. With `--compat=swarm`, only `required` has an effect. The first
-//! task after a [move of its volumes](crate::write::volumes::moves) is placed as under `required`. A slot that has never had
-//! a volume waits for one of the same name only if its service or the swarm states `required`.
+//! task after a [move of its volumes](crate::write::volumes::moves) is placed as under `required`.
+//!
+//! A further replica goes to the volume that the others share. It waits while their nodes are away, and gets its own copy if
+//! it cannot run there, or if they already have separate ones.
 
 use std::collections::BTreeSet;
 
@@ -32,15 +33,15 @@ use super::candidate::Candidates;
 use super::filter::{Filter, Want};
 use super::rank;
 use crate::query::mounts::Mounts;
-use crate::query::moves::{awaited, hostname, refuge};
+use crate::query::moves::{active, awaited, hostname, refuge};
 use crate::query::volumes::Home;
 use crate::state::{Change, View};
 use crate::write::backup::awaits_restore;
-use crate::write::volumes::copies::{Copies, Holder};
+use crate::write::volumes::copies::Copies;
 use crate::write::volumes::home::unseen_runs;
 use crate::write::volumes::moves::is_supported;
 use crate::write::volumes::warning::{self, Location};
-use crate::write::volumes::{reboots, restored};
+use crate::write::volumes::{adopt, reboots, restored};
 
 /// Where a task's volumes send it.
 pub(super) enum Pin {
@@ -141,13 +142,15 @@ impl<'a> Affinity<'a> {
             } else if location.node.is_some_and(may_accept) {
                 return Pin::Wait(self.waiting(location, is_required));
             }
+        } else if let Some(pin) = self.beside_replicas(candidates, want, task, &mounts) {
+            return pin;
         }
         let mut holders = self.copies.holders(&mounts);
         holders.retain(|holder| {
             let node = holder.node.id;
             !outdated.contains_key(&node)
                 && match is_required {
-                    true => home.as_ref().is_none_or(|it| may_succeed(view, it, holder)),
+                    true => home.is_none(),
                     false if home.as_ref().is_some_and(|it| it.is_released && it.node == node) => {
                         false
                     }
@@ -174,6 +177,31 @@ impl<'a> Affinity<'a> {
             (None, Some(reason)) => Pin::Avoid(outdated.keys().copied().collect(), reason),
             (None, None) => Pin::Free,
         }
+    }
+
+    /// Places a further replica, unless it gets its own copy.
+    fn beside_replicas(
+        &self,
+        candidates: &mut Candidates<'_>,
+        want: &Want<'a>,
+        task: &Task,
+        mounts: &Mounts<'a>,
+    ) -> Option<Pin> {
+        let (view, shared) = (self.view, adopt::shared(mounts));
+        let (first, volumes) =
+            (shared.first()?, &shared.iter().map(|it| it.name.clone()).collect());
+        if shared.iter().all(|it| it.node == first.node)
+            && let Some(at) = self.accepting(candidates, want, task, first.node)
+        {
+            return Some(Pin::Node(at));
+        }
+        let is_away = |node: Id<Node>| {
+            view.is_lost(node)
+                || active(view).any(|it| it.touches(volumes, node))
+                || view.node(node).is_some_and(|it| self.may_accept(candidates, want, task, it))
+        };
+        let location = Location { volumes, hostname: &first.hostname, node: view.node(first.node) };
+        shared.iter().map(|it| it.node).all(is_away).then(|| Pin::Wait(location.waiting()))
     }
 
     /// The position of the task's drained home, if it can run there until its volumes are copied.
@@ -301,14 +329,6 @@ impl<'a> Affinity<'a> {
                 want.first_failure(candidates, at, None) == Some(Filter::Resources)
             })
     }
-}
-
-/// Whether the copies of `holder` may stand for those of a `home` whose node is removed.
-fn may_succeed(view: &View, home: &Home, holder: &Holder<'_>) -> bool {
-    let node = holder.node.id;
-    !home.left.contains(&node)
-        && home.volumes.is_subset(&holder.volumes)
-        && !home.volumes.iter().any(|name| view.is_earlier_copy(name, node))
 }
 
 fn location<'a>(view: &'a View, home: &'a Home) -> Location<'a> {

@@ -1,6 +1,6 @@
 //! Predicts which tasks a change of placement or reservations removes, moves or cannot place.
 
-use skep_api::{Id, Mode, OrderBy, Service, Slot, Task, UpdateFailureAction};
+use skep_api::{Id, Mode, Note, OrderBy, Service, Slot, Task, UpdateFailureAction};
 
 use super::candidate::Candidates;
 use super::filter::{Filter, Want};
@@ -8,10 +8,10 @@ use super::{restart, withdrawal};
 use crate::query::nodes::{could_host, suits};
 use crate::query::outdated::Outdated;
 use crate::query::updates::{changes_placement, spares_tasks};
-use crate::state::{Change, Object, Pin, Trial, View, name_some};
+use crate::state::{Change, Object, Pin, Trial, View, name_some, warnings};
 
 /// The warnings for a write that `view`, the whole swarm's, has yet to apply.
-pub fn placement_warnings(view: &View, changes: &[Change]) -> Vec<String> {
+pub fn placement_warnings(view: &View, changes: &[Change]) -> Vec<Note> {
     let moved = Vec::from_iter(changes.iter().filter_map(|change| {
         let Change::Update(Object::Service(next)) = change else { return None };
         let differs = changes_placement(&view.service(next.id)?.spec, &next.spec);
@@ -49,7 +49,7 @@ pub fn placement_warnings(view: &View, changes: &[Change]) -> Vec<String> {
         let found =
             [excluded(&after, service, &tasks), unplaced(&after, &mut candidates, service, &tasks)];
         let name = &service.spec.name;
-        warnings.extend(found.into_iter().flatten().map(|text| format!("service {name}: {text}")));
+        warnings.extend(found.into_iter().flatten().map(|text| warnings::placement(name, text)));
     }
     warnings
 }

@@ -344,6 +344,10 @@ impl Pass<'_> {
             self.dirty.services.extend(nodes::services_to_compare(&view, *node));
         }
         drop(view);
+        // Before a service stops such a task, and fills its slot again.
+        for node in self.dirty.nodes.clone() {
+            self.step(|view, _, _| nodes::interrupted(view, node));
+        }
         let services = std::mem::take(&mut self.dirty.services);
         for id in services.iter().copied() {
             if self.draft.len() >= PASS_CHANGES_MAX {

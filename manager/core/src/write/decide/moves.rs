@@ -14,7 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Availability, Id, Node, Service, Task, Time};
+use skep_api::{Availability, Id, Node, NodeState, Service, ServiceSpec, Task, Time};
 
 use super::Pass;
 use super::candidate::Candidates;
@@ -68,6 +68,7 @@ impl Pass<'_> {
         let homes = volumes::home::reconcile(&view, &(&slots & &self.dirty.slots));
         drop(view);
         self.step(|_, _, _| homes);
+        self.step(|view, _, _| volumes::adopt::reconcile(view));
         self.moves();
     }
 
@@ -159,6 +160,18 @@ pub(crate) fn must_change_node(view: &View, task: &Task, node: Id<Node>) -> bool
     let is_excluded = !want.constraints.iter().all(|it| it.holds(node));
     (is_excluded || (is_ready(node) && !suits(node)))
         && view.nodes().any(|it| suits(it) && is_supported(view, it.id))
+}
+
+/// Why a connected `node` does not accept the first task of a new service.
+pub(crate) fn refusal(
+    view: &View,
+    (spec, task): (&ServiceSpec, &Task),
+    node: &Node,
+) -> Option<String> {
+    let (mut candidates, want) = (Candidates::new(view), Want::new(view, spec, task, &[]));
+    let at = candidates.find(node.id).filter(|_| node.status.state == NodeState::Ready)?;
+    candidates.begin(task.service, &want);
+    Some(want.explain(want.first_failure(&mut candidates, at, None)?, &[node]))
 }
 
 /// The first slot of a move that `node` does not accept beside the others, with the reason. Slots

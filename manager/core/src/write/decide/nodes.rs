@@ -2,6 +2,7 @@
 //!
 //! | situation | change |
 //! |---|---|
+//! | the node is gone, down or drained, and a task that must not restart may have started | the task: FAILED, so that [none replaces it](interrupted) |
 //! | the node is gone | its tasks that had not ended: ORPHANED |
 //! | the node has been down for a day | its tasks from ASSIGNED to RUNNING: ORPHANED, which releases their addresses and resources |
 //! | the node is down or drained | none here: [`super::restart`] looks at the slots of its tasks, [`super::global`] at global services |
@@ -22,17 +23,43 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_api::{
-    Availability, Bytes, Generic, Id, NanoCpus, Node, NodeState, OrderBy, Service, ServiceSpec,
-    Slot, Task, TaskCause, TaskError, TaskState, TaskStatus, Time,
+    Availability, Bytes, Compat, Generic, Id, NanoCpus, Node, NodeState, OrderBy, RestartCondition,
+    Service, ServiceSpec, Slot, Task, TaskCause, TaskError, TaskState, TaskStatus, Time,
 };
 
 use super::SlotKey;
-use crate::query::constraint;
 use crate::query::tasks::stays;
+use crate::query::{constraint, held};
 use crate::state::{Change, Pin, View};
 
 /// How long a node is down before its tasks are orphaned, as in Swarm.
 const DOWN_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// Ends the tasks of an unavailable node whose work a replacement could repeat. A lost node may have
+/// started a task without reporting that. A server is replaced, because its service must keep serving.
+pub(super) fn interrupted(view: &View, id: Id<Node>) -> Vec<Change> {
+    if view.is_sound(id) || view.compat() != Compat::Skep {
+        return Vec::new();
+    }
+    let (earliest, words) = match view.is_lost(id) {
+        true => (TaskState::Assigned, LOST),
+        false => (TaskState::Starting, DRAINED),
+    };
+    let runs_once = |task: &&Task| {
+        let Some(spec) = view.spec_of(task) else { return false };
+        let is_published =
+            !spec.endpoint.ports.is_empty() || !view.declared_routes(task.service).is_empty();
+        spec.task.restart.condition == RestartCondition::None
+            && (spec.mode.is_job() || !is_published)
+            && (earliest..=TaskState::Running).contains(&task.status.state)
+            && (TaskState::Running..=TaskState::Complete).contains(&task.desired)
+            && !(task.is_standing() || stays(view, task) || held::has(view, task))
+    };
+    view.tasks_on(id).filter(runs_once).map(|task| status(task, TaskState::Failed, words)).collect()
+}
+
+const LOST: Words = ("interrupted", "its node was lost, so its outcome is unknown");
+const DRAINED: Words = ("interrupted", "its node was drained before it had finished");
 
 /// Reconciles the tasks of one node.
 pub(crate) fn reconcile(view: &View, id: Id<Node>, now: Time) -> Vec<Change> {

@@ -28,8 +28,10 @@
 //! | REJECTED: by its node, which could not run it, or since its node no longer met its constraints | checked | no | yes |
 //! | told to stop, ORPHANED, or on a node that is gone, down or drained | not checked | no | only if the node is still available |
 //!
+//! With the condition `none`, such a node [fails](super::nodes::interrupted) the tasks that are not servers.
+//!
 //! With `--compat=swarm` it is as in Swarm: the condition is always checked (so that `none` shrinks
-//! a service whose node is lost), everything counts, and only drained nodes skip the delay.
+//! any service whose node is lost), everything counts, and only drained nodes skip the delay.
 //!
 //! Attempts are counted from the slot's stored tasks, which the reaper keeps for this, and from
 //! local restarts, so every leader gets the same count. A new spec version counts from zero. An

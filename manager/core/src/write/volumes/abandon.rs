@@ -4,6 +4,7 @@
 //! |---|---|
 //! | is missing from its node's disk | start on an empty volume |
 //! | is on a node that cannot take its slots | start once as under `volume_affinity: preferred` |
+//! | is on a removed node, which the operator names, and no task waits | start on an empty volume |
 //! | is a [rival](super::restored) | continue with the copy that the restored state names |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,7 @@ enum Wait {
     /// With the slots that wait.
     Away(BTreeSet<String>),
     Rival,
+    Lost,
 }
 
 /// The changes that give up the copy of `name` on `node`, or the only one that is awaited, and what
@@ -33,6 +35,11 @@ pub fn admit_abandon(view: &View, name: &str, node: Option<&str>) -> Result<(Vec
     let mut waits = waits(view, name);
     let host = |id: Id<Node>| holder_name(view, name, id);
     if let Some(named) = node {
+        for volume in view.volumes_named(name) {
+            if !volume.is_removed && view.node(volume.node).is_none() {
+                waits.entry(volume.node).or_insert(Wait::Lost);
+            }
+        }
         let member = view.find_node(named).map(|it| it.id).ok();
         waits.retain(|id, _| member == Some(*id) || host(*id) == named || id.to_string() == named);
     }
@@ -68,6 +75,10 @@ pub fn admit_abandon(view: &View, name: &str, node: Option<&str>) -> Result<(Vec
             volume.released.extend(slots);
             edit.put(volume);
             format!("{tasks} may start without the volumes on {host}. Their files stay there.")
+        }
+        Wait::Lost => {
+            edit.forget(name, node);
+            format!("Gave up the volume {name} of {host}. Its tasks start on an empty one.")
         }
         Wait::Rival => {
             for volume in edit.named(name).iter_mut().filter(|it| view.rival_of(it) == Some(node)) {

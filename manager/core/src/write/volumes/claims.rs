@@ -47,6 +47,9 @@ pub(crate) fn admit_volumes(
 ) -> Result<()> {
     let mut records = Vec::new();
     for change in &*changes {
+        if let Change::Create(Object::Service(service)) = change {
+            super::adopt::admit_run(view, service)?;
+        }
         match change {
             Change::Create(Object::Service(service)) | Change::Update(Object::Service(service)) => {
                 records.extend(admit_service(view, scope, service)?);

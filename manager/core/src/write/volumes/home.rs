@@ -71,7 +71,7 @@ fn record_run(edit: &mut Edit<'_>, copies: &mut Copies<'_>, task: &Task) -> Opti
             // A task that waits for a missing volume may still count as running.
             [one] if one.node == node && one.is_removed => at > known_ns,
             [one] if one.node == node => {
-                is_news && (one.binds(&key) || one.released.contains(&key))
+                is_news && (one.binds(&key) || one.released.contains(&key) || one.slots[&key] == 0)
             }
             // The leader was lost between the two writes of a change.
             [_, _, ..] => is_news || latest.is_some_and(|it| it.node == node),
@@ -132,7 +132,7 @@ fn follow(edit: &mut Edit<'_>, mounts: &Mounts<'_>, (name, node): (&str, Id<Node
     }
     let is_own = |it: &mut Volume| it.slots.contains_key(&key) && mounts.may_use(it);
     for mut left in Vec::from_iter(edit.named(name).extract_if(.., is_own)) {
-        left.slots.remove(&key);
+        let is_adopted = left.slots.remove(&key) == Some(0);
         left.released.remove(&key);
         let (from, is_removed) = (left.node, left.is_removed);
         let is_shared = left.slots.keys().any(|it| slot_state(view, it) == SlotState::Busy);
@@ -146,7 +146,7 @@ fn follow(edit: &mut Edit<'_>, mounts: &Mounts<'_>, (name, node): (&str, Id<Node
             carry_missed(view, &key, &mut left, &mut volume);
             edit.put(left);
         }
-        if !(is_removed || (is_back && is_shared)) {
+        if !(is_removed || ((is_back || is_adopted) && is_shared)) {
             volume.note(from, CopyCause::Left).slots.insert(key.clone());
         }
     }

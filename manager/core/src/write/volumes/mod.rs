@@ -6,6 +6,7 @@
 //! |---|---|
 //! | [`crate::query::mounts`] | The volumes that a slot mounts |
 //! | [`abandon`] | Ending the wait for a copy |
+//! | [`adopt`] | The existing volume that a new slot gets |
 //! | [`claims`] | The stack that each belongs to |
 //! | [`edit`] | Changing their records |
 //! | [`home`] | Which copy each slot uses |
@@ -19,6 +20,7 @@
 //! The scheduler applies these in [`crate::write::decide::affinity`].
 
 pub(crate) mod abandon;
+pub(crate) mod adopt;
 pub(crate) mod claims;
 pub(crate) mod copies;
 pub(crate) mod edit;

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use skep_api::{
-    Availability, Compat, Id, Mode, Node, NodeCondition, NodeState, STACK_LABEL, ServiceSpec, Slot,
-    Task, TaskCause,
+    Availability, Compat, Id, Mode, Node, NodeCondition, NodeState, Note, STACK_LABEL, ServiceSpec,
+    Slot, Task, TaskCause,
 };
 
 use crate::query::constraint;
 use crate::query::mounts::{Mounts, has_volumes};
-use crate::state::{Change, Key, ServiceSettings, View, VolumeWarning, name_some};
+use crate::state::{Change, Key, ServiceSettings, View, VolumeWarning, name_some, warnings};
 
 /// How the error of a task that waits for its volumes begins.
 const WAITING: &str = "waiting for volume ";
@@ -129,7 +129,7 @@ pub(crate) fn removals(view: &View, changes: &[Change]) -> Vec<Change> {
 }
 
 /// The warnings for a deploy of `spec`, about the slots that cannot get their data.
-pub fn volume_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
+pub fn volume_warnings(view: &View, spec: &ServiceSpec) -> Vec<Note> {
     let settings = has_volumes(spec).then(|| ServiceSettings::parse(spec));
     let Some(settings) = settings else { return Vec::new() };
     let slots = match spec.mode {
@@ -171,14 +171,13 @@ pub fn volume_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
         };
         (!stays && !accepts).then(|| {
             let (volumes, node) = (location.names(), location.node_and_state());
-            format!("warning: {name}.{slot} has its volume {volumes} on {node}: {outcome}")
+            warnings::volume_elsewhere(name, slot, volumes, node, outcome)
         })
     };
     let slots = slots.take(crate::write::decide::PASS_CHANGES_MAX).map(Slot::Number);
     let mut warnings: Vec<_> = slots.filter_map(warn).take(WARNED_SLOTS_MAX).collect();
     if settings.options.rebalance {
-        warnings
-            .push(format!("warning: {name} is not rebalanced: its tasks stay with their volumes"));
+        warnings.push(warnings::not_rebalanced(name));
     }
     warnings
 }

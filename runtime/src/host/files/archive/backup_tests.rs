@@ -154,6 +154,31 @@ fn a_database_is_backed_up_as_of_one_transaction() {
 }
 
 #[test]
+fn an_export_has_a_database_as_of_one_transaction_or_fails() {
+    let (volume, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let database = bank(volume.path(), "DELETE");
+    let mut archive = Observed(Vec::new(), |_: &str| {
+        database.execute_batch("UPDATE t SET v = v + 1").unwrap();
+    });
+    let export = |archive: &mut dyn Write, reserve| {
+        let root = Dir::open_ambient_dir(volume.path(), cap_std::ambient_authority()).unwrap();
+        let space = Space::new(&root, None, DiskReserve::Bytes(skep_api::Bytes(reserve))).unwrap();
+        space.export_live(archive, &mut |warning| panic!("{warning}"))
+    };
+    export(&mut archive, 0).unwrap();
+    tar::Archive::new(&archive.0[..]).unpack(copy.path()).unwrap();
+    let (exported, query) = (
+        Connection::open(copy.path().join("db")).unwrap(),
+        "SELECT group_concat(DISTINCT v) FROM t",
+    );
+    assert_eq!(exported.query_row(query, [], |row| row.get::<_, String>(0)).unwrap(), "2");
+
+    // The disk has no room for a copy.
+    let error = export(&mut archive, u64::MAX).unwrap_err();
+    assert!(error.message.contains("the database changed while it was read"), "{error}");
+}
+
+#[test]
 fn a_transaction_whose_super_journal_is_not_in_the_backup_is_rolled_back() {
     let volume = tempfile::tempdir().unwrap();
     let database = bank(volume.path(), "DELETE");

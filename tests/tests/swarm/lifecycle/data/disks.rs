@@ -2,10 +2,11 @@
 
 use std::fs;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use skep_tests::wait_for_within;
 
-use super::World;
 use super::model::{Observed, writes_on_disks};
+use super::{ABSENCE, World};
 
 impl World {
     pub(super) fn lose_disk(
@@ -39,7 +40,18 @@ impl World {
         }
         fs::remove_dir_all(&detached)?;
         for name in names.lines() {
-            self.attempt(&format!("volume abandon --node {node} {name}"))?;
+            let command = format!("volume abandon --node {node} {name}");
+            let is_offered = || -> Result<bool> {
+                let causes = self.cluster.query("m1", "problems --format {{.Cause}}")?;
+                Ok(causes.contains(&format!("`skep {command}`")))
+            };
+            let was_offered = is_offered()?;
+            match self.attempt(&command)? {
+                true => {
+                    wait_for_within(ABSENCE, "the wait to end", is_offered, |it| !it).map(drop)?
+                }
+                false => ensure!(!was_offered, "a problem offers `{command}`, which fails"),
+            }
         }
         for (stack, seen) in self.stacks.iter_mut().zip(before) {
             let was_current = seen.node.as_deref().is_none_or(|it| it == node);
@@ -49,8 +61,7 @@ impl World {
     }
 
     fn prune_all(&self) -> Result<()> {
-        let prune = |node| self.cluster.run(node, "volume prune --all --force", "").map(drop);
-        super::WORKERS.into_iter().try_for_each(prune)
+        super::WORKERS.into_iter().try_for_each(|node| self.prune_on(node))
     }
 
     fn while_stopped(

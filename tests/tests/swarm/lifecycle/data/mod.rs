@@ -1,11 +1,12 @@
 //! Numbered writes to two stacks' volumes, while a random operator reboots, drains, prunes, loses
-//! disks and restores.
+//! disks, restores, and mounts the volumes in new tasks. Each exit code is compared with the outcome.
 //!
 //! This module has the operations, and [`model`] the promises. Both use only the CLI, the ports and
 //! the nodes' disks, so that `SKEP_BIN` can be a released binary.
 
 mod disks;
 mod model;
+mod newcomers;
 
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime};
@@ -15,12 +16,15 @@ use skep_api::IdGen;
 use skep_tests::{LIMIT, run, wait_for, wait_for_within};
 
 use self::model::{Backup, Observed, Stack, writes_on_disks};
+use self::newcomers::Newcomer;
 use super::cluster::Cluster;
 use super::plan::Random;
 use crate::failures::number;
 
 const WORKERS: [&str; 3] = ["w1", "w2", "w3"];
 const STEPS: usize = 30;
+/// The exit code of a command that has stopped waiting, and so states no outcome.
+const CODE_TIMEOUT: i32 = 124;
 /// How long a service may be without its task or its data before it must be a listed problem.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// How long a node stays away after it is shown as down, unless its task is replaced sooner.
@@ -44,7 +48,7 @@ enum Operation {
     /// Runs `volume prune --all` on this worker, or on all.
     Prune(Option<&'static str>),
     BackUp,
-    Scale(u32),
+    Scale(u64),
     /// Adds a second replica and removes one again.
     ScaleUpAndBack,
     /// Deploys the stack, constrained to this worker or to any.
@@ -54,12 +58,25 @@ enum Operation {
     Restore,
     /// Runs the command of the stack's volume problem.
     Resolve,
+    /// Mounts the stack's volume in a new task, perhaps while its node is down.
+    Add {
+        who: Newcomer,
+        is_away: bool,
+    },
+    InterruptRun {
+        is_orderly: bool,
+    },
 }
 
 impl Operation {
     fn choose(random: &mut Random, stack: &Stack, seen: &Observed) -> Self {
         let worker = (!random.one_in(3)).then(|| random.pick(&WORKERS));
-        match random.0.below(27) {
+        let is_shared = stack.has_one_volume() && seen.writes.is_some() && seen.problems.is_empty();
+        match random.0.below(36) {
+            27..=34 if is_shared => {
+                Self::Add { who: random.pick(&Newcomer::ALL), is_away: !random.one_in(3) }
+            }
+            35 if is_shared => Self::InterruptRun { is_orderly: random.one_in(2) },
             0..=11 if seen.replicas.is_none() => Self::Deploy(None),
             0..=11 if seen.replicas == Some(0) => Self::Scale(1),
             0..=7 if seen.remedy().is_some() => Self::Resolve,
@@ -81,7 +98,12 @@ impl Operation {
     fn concerns_one_stack(self) -> bool {
         !matches!(
             self,
-            Self::Reboot { .. } | Self::RestartLeader | Self::LoseDisk { .. } | Self::Drain { .. }
+            Self::Reboot { .. }
+                | Self::RestartLeader
+                | Self::LoseDisk { .. }
+                | Self::Drain { .. }
+                | Self::Add { is_away: true, .. }
+                | Self::InterruptRun { .. }
         )
     }
 }
@@ -131,6 +153,7 @@ impl World {
         });
         let cluster = Cluster::form(1, WORKERS.len())?;
         cluster.swarm.load("rt-http", "web:1")?;
+        cluster.swarm.load("files", "files:1")?;
         let recipient = cluster.query("m1", "backup keygen -o key")?;
         let target = cluster.swarm["m1"].dir().join("target");
         let enable = format!("backup enable {} --recipient {}", target.display(), recipient.trim());
@@ -201,19 +224,44 @@ impl World {
             Operation::Drain { is_interrupted } => self.drain(&node, is_interrupted),
             Operation::Prune(worker) => self.prune(worker, before),
             Operation::BackUp => self.back_up(before),
-            Operation::Scale(replicas) => self.scale(name, replicas),
-            Operation::ScaleUpAndBack => self.scale(name, 2).and_then(|()| self.scale(name, 1)),
+            Operation::Scale(replicas) => self.scale(index, replicas),
+            Operation::ScaleUpAndBack => self.scale(index, 2).and_then(|()| self.scale(index, 1)),
             Operation::Deploy(worker) => self.deploy(index, worker).map(drop),
             Operation::RollBack => self.roll_back(index),
-            Operation::Remove => self.cluster.insist("m1", &format!("stack rm {name}"), ""),
+            Operation::Remove => self
+                .expect(index, &format!("stack rm {name}"), "", |it| it.replicas.is_none())
+                .map(drop),
             Operation::Restore => self.restore(index),
             Operation::Resolve => self.resolve(index, seen),
+            Operation::Add { who, is_away } => self.add(index, &node, who, is_away),
+            Operation::InterruptRun { is_orderly } => self.interrupt_run(index, &node, is_orderly),
         }
     }
 
     /// Runs a command on the manager, and returns whether it succeeded. A refusal is no fault.
     fn attempt(&self, line: &str) -> Result<bool> {
         Ok(self.cluster.run("m1", line, "")?.code == 0)
+    }
+
+    /// The same for a command about a stack, whose exit code must tell whether that `is_done`.
+    fn expect(
+        &self,
+        index: usize,
+        line: &str,
+        input: &str,
+        is_done: impl Fn(&Observed) -> bool,
+    ) -> Result<bool> {
+        let observe = || self.stacks[index].observe(&self.cluster);
+        let (was_done, done) = (is_done(&observe()?), self.cluster.run("m1", line, input)?);
+        if done.code == 0 {
+            // A volume may return by itself just then, which restarts the task.
+            wait_for_within(ABSENCE, &format!("the effect of `{line}`"), observe, is_done)?;
+        } else if !(was_done || done.code == CODE_TIMEOUT) {
+            let seen = observe()?;
+            let is_fine = is_done(&seen) && seen.problems.is_empty();
+            ensure!(!is_fine, "`{line}` exits with {}, but has succeeded: {seen:?}", done.code);
+        }
+        Ok(done.code == 0)
     }
 
     fn write(&mut self, index: usize) -> Result<()> {
@@ -234,20 +282,33 @@ impl World {
     fn deploy(&self, index: usize, worker: Option<&str>) -> Result<bool> {
         let stack = &self.stacks[index];
         let line = format!("stack deploy -q --detach=false --timeout 60s -c - {}", stack.name);
-        Ok(self.cluster.run("m1", &line, &stack.compose_file(worker))?.code == 0)
+        let constraint = worker.map_or("node.role".into(), |it| format!("node.hostname=={it}"));
+        self.expect(index, &line, &stack.compose_file(worker), |it| {
+            let is_there = worker.is_none() || it.node.as_deref() == worker;
+            it.runs(1) && is_there && it.spec.contains(&constraint)
+        })
     }
 
-    fn scale(&self, name: &str, replicas: u32) -> Result<()> {
-        self.attempt(&format!("service update -q --timeout 60s --replicas {replicas} {name}_web"))
-            .map(drop)
+    fn scale(&self, index: usize, replicas: u64) -> Result<()> {
+        let name = self.stacks[index].name;
+        let line = format!("service update -q --timeout 60s --replicas {replicas} {name}_web");
+        self.expect(index, &line, "", |it| it.runs(replicas)).map(drop)
     }
 
     fn roll_back(&self, index: usize) -> Result<()> {
         let stack = &self.stacks[index];
-        self.attempt(&format!("service rollback -q --timeout 60s {}_web", stack.name))?;
+        let previous = format!("service inspect {}_web", stack.name);
+        let inspected = self.cluster.query("m1", &previous).unwrap_or_default();
+        let inspected = serde_json::from_str::<serde_json::Value>(&inspected).unwrap_or_default();
+        let placement = inspected[0]["PreviousSpec"]["TaskTemplate"]["Placement"].to_string();
+        let replicas = inspected[0]["PreviousSpec"]["Mode"]["Replicated"]["Replicas"].as_u64();
+        let line = format!("service rollback -q --timeout 60s {}_web", stack.name);
+        self.expect(index, &line, "", |it| {
+            replicas.is_some_and(|replicas| it.runs(replicas)) && it.spec.contains(&placement)
+        })?;
         // It also undoes a scale-down, but the model follows only one replica.
         if stack.observe(&self.cluster)?.replicas > Some(1) {
-            self.scale(stack.name, 1)?;
+            self.scale(index, 1)?;
         }
         Ok(())
     }
@@ -259,7 +320,7 @@ impl World {
         self.cluster.swarm.wait_settled("m1").map(drop)
     }
 
-    fn reboot(&mut self, index: usize, node: &str, is_orderly: bool) -> Result<()> {
+    fn take_down(&mut self, node: &str, is_orderly: bool) -> Result<()> {
         self.cluster.note(&format!("# {node} stops; orderly: {is_orderly}"));
         let daemon = &mut self.cluster.swarm[node];
         if is_orderly { daemon.stop().map(drop) } else { daemon.kill() }?;
@@ -268,7 +329,18 @@ impl World {
             "the node to be down",
             || self.cluster.query("m1", &state),
             |it| it.trim() == "down",
-        )?;
+        )
+        .map(drop)
+    }
+
+    fn bring_up(&mut self, node: &str) -> Result<()> {
+        self.cluster.note(&format!("# {node} starts"));
+        self.cluster.swarm[node].restart()?;
+        self.cluster.swarm.wait_settled("m1").map(drop)
+    }
+
+    fn reboot(&mut self, index: usize, node: &str, is_orderly: bool) -> Result<()> {
+        self.take_down(node, is_orderly)?;
         let observe = || self.stacks[index].observe(&self.cluster);
         let is_replaced = |it: &Observed| it.writes.is_some() && it.node.as_deref() != Some(node);
         // The task may also wait for its node.
@@ -276,13 +348,19 @@ impl World {
         if replacement.is_ok() && self.random.one_in(2) {
             self.write(index)?;
         }
-        self.cluster.note(&format!("# {node} starts"));
-        self.cluster.swarm[node].restart()?;
-        self.cluster.swarm.wait_settled("m1").map(drop)
+        self.bring_up(node)
     }
 
     fn drain(&mut self, node: &str, is_interrupted: bool) -> Result<()> {
-        if self.attempt(&format!("node update --availability drain {node}"))? {
+        let is_drained = self.attempt(&format!("node update --availability drain {node}"))?;
+        let shown = self
+            .cluster
+            .query("m1", &format!("node inspect --format {{{{.Spec.Availability}}}} {node}"))?;
+        ensure!(
+            is_drained == (shown.trim() == "drain"),
+            "success: {is_drained}, but it is {shown}"
+        );
+        if is_drained {
             if is_interrupted {
                 let victim = self.random.pick(&[node, "m1"]);
                 self.crash(victim)?;
@@ -298,10 +376,25 @@ impl World {
         self.cluster.insist("m1", &format!("node update --availability active {node}"), "")
     }
 
+    /// A prune that succeeds names exactly the volumes that have left the disk.
+    fn prune_on(&self, node: &str) -> Result<()> {
+        let volumes = self.cluster.swarm[node].data().join("worker/volumes");
+        let names = self.cluster.query(node, "volume ls --quiet")?;
+        let done = self.cluster.run(node, "volume prune --all --force", "")?;
+        self.cluster.note(&format!("# {}", done.stdout.replace('\n', " ")));
+        for name in names.lines().filter(|_| done.code == 0) {
+            let is_named = done.stdout.lines().any(|it| it == name);
+            ensure!(
+                is_named != volumes.join(name).exists(),
+                "the prune misreports {name} on {node}"
+            );
+        }
+        Ok(())
+    }
+
     fn prune(&mut self, worker: Option<&str>, before: &[Observed; 2]) -> Result<()> {
         for node in WORKERS.into_iter().filter(|it| worker.is_none_or(|only| only == *it)) {
-            let removed = self.cluster.run(node, "volume prune --all --force", "")?.stdout;
-            self.cluster.note(&format!("# {}", removed.replace('\n', " ")));
+            self.prune_on(node)?;
         }
         let left = writes_on_disks(&self.cluster)?;
         for (stack, seen) in self.stacks.iter_mut().zip(before) {

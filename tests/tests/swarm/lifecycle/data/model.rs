@@ -36,8 +36,10 @@ pub(super) struct Stack {
 pub(super) struct Observed {
     /// `None` if the service does not exist.
     pub(super) replicas: Option<u64>,
-    spec: String,
+    pub(super) spec: String,
     running: Vec<String>,
+    /// The nodes of its running tasks.
+    pub(super) nodes: Vec<String>,
     /// The node of its only running task.
     pub(super) node: Option<String>,
     /// The writes on that task's volume.
@@ -62,6 +64,16 @@ impl Stack {
             owed: Writes::new(),
             backup: None,
         }
+    }
+
+    /// Whether its replicas have one volume, for which they wait.
+    pub(super) fn has_one_volume(&self) -> bool {
+        self.volume.is_empty() && self.affinity != Some("preferred")
+    }
+
+    /// The name of that volume.
+    pub(super) fn volume_name(&self) -> String {
+        format!("{}_data", self.name)
     }
 
     pub(super) fn compose_file(&self, worker: Option<&str>) -> String {
@@ -100,8 +112,9 @@ impl Stack {
         let running = Vec::from_iter(tasks.lines().filter(|it| it.contains("|Running|Running")));
         seen.running =
             running.iter().filter_map(|it| it.split('|').next()).map(Into::into).collect();
-        if let [task] = running[..] {
-            seen.node = task.split('|').nth(1).map(Into::into);
+        seen.nodes = running.iter().filter_map(|it| it.split('|').nth(1)).map(Into::into).collect();
+        if let [node] = &seen.nodes[..] {
+            seen.node = Some(node.clone());
             seen.writes = match cluster.swarm.get("m1", self.port, "/read/data/writes") {
                 Ok(response) if response.status == 200 => Some(parse(&response.body)?),
                 Ok(response) if response.status == 404 => Some(Writes::new()),
@@ -178,6 +191,11 @@ impl Stack {
 }
 
 impl Observed {
+    /// Whether the service has that many replicas, and all of them run.
+    pub(super) fn runs(&self, replicas: u64) -> bool {
+        self.replicas == Some(replicas) && self.running.len() as u64 == replicas
+    }
+
     /// The arguments of the command of a volume problem.
     pub(super) fn remedy(&self) -> Option<&str> {
         let (_, command) = self.problems.iter().find(|(kind, _)| kind.starts_with("volume-"))?;

@@ -161,6 +161,50 @@ async fn a_job_that_was_reported_complete_does_not_run_again() {
     assert_eq!(swarm.runs(), 1);
 }
 
+/// A job, a standalone task and a standalone server that must not restart, as managers list them.
+fn once(state: TaskState) -> Vec<AssignmentItem> {
+    let condition = skep_api::RestartCondition::None;
+    let tasks = [TaskState::Complete, TaskState::Running, TaskState::Running].into_iter().zip(1..);
+    Vec::from_iter(tasks.map(|(desired, id)| {
+        let mut task = assignment(id, desired);
+        (task.restart, task.status.state) =
+            (Some(RestartPolicy { condition, ..Default::default() }), state);
+        task.grant.labels.insert(skep_api::standalone::LABEL.into(), "keep".into());
+        task.ports.extend((id == 3).then(|| PortConfig { target: 80, ..PortConfig::default() }));
+        item(task)
+    }))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_must_not_restart_executes_once_and_only_a_server_outlasts_an_orderly_stop() {
+    use TaskState::{Assigned, Failed, Running};
+    let swarm = Swarm::start();
+    swarm.assign(once(Assigned));
+    for id in 1..=3 {
+        swarm.reaches(id, Running).await;
+    }
+    let [crashed, earlier_release] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let mut copy = std::process::Command::new("cp");
+    copy.arg("-R").arg(swarm.root.path().join("started")).arg(crashed.path());
+    assert!(copy.status().expect("it runs").success());
+    swarm.worker.stop(Parting::Stops).await;
+
+    // Managers that know no start have lost the reports.
+    for (root, known, server) in [
+        (swarm.root, Assigned, Running),
+        (crashed, Assigned, Failed),
+        (earlier_release, Running, Running),
+    ] {
+        let swarm = Swarm::start_in(root);
+        swarm.assign(once(known));
+        for id in 1..=2 {
+            assert_eq!(swarm.reaches(id, Failed).await.exit, Some(ExitInfo { code: 255 }));
+        }
+        swarm.reaches(3, server).await;
+        assert_eq!(swarm.runs(), usize::from(server == Running));
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_cache_that_cannot_record_the_end_of_a_job_loses_only_that_job() {
     let swarm = Swarm::start();

@@ -130,7 +130,7 @@ fn a_global_service_runs_where_the_port_is_and_a_wrong_path_stops_one_node() {
     ));
     assert_eq!(wanted(&swarm), ["meter n1", "meter n2"]);
     let moved = service_spec("meter", &["mode=global", "label=skep.devices:/typo"]);
-    assert!(device_warnings(&swarm.view(), &moved).concat().contains("serial ports (n1, n2)"));
+    assert!(device_warnings(&swarm.view(), &moved).join("").contains("serial ports (n1, n2)"));
     swarm.run("update meter label=skep.devices:/typo\nrun");
     let tasks = wanted(&swarm);
     assert_eq!(tasks.len(), 2, "{tasks:?}");
@@ -153,6 +153,6 @@ fn a_request_is_warned_about_what_cannot_apply() {
 fn the_first_port_of_a_global_service_names_the_nodes_that_lose_their_tasks() {
     let swarm = swarm("node n1 serial=/a\nnode n2\nsvc meter mode=global\nrun");
     let spec = service_spec("meter", &["mode=global", PORT]);
-    let warnings = device_warnings(&swarm.view(), &spec).concat();
+    let warnings = device_warnings(&swarm.view(), &spec).join("");
     assert!(warnings.contains("will stop") && warnings.contains("(n2)"), "{warnings}");
 }

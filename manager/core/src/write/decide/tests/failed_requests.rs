@@ -101,6 +101,21 @@ fn a_version_that_answers_nothing_holds_its_update_and_then_fails() {
 }
 
 #[test]
+fn an_update_is_watched_while_every_request_has_failed() {
+    for (next, seconds, expected) in
+        [((5, 5), 3, "paused"), ((2, 3), 3, "completed"), ((2, 2), 30, "completed")]
+    {
+        let mut update = Staged::with("update.parallelism=0 update.monitor=5");
+        update.report("web.1", (1, 1), (0, 0));
+        assert_eq!(update.after(40).state, "updating");
+        update.report("web.1", (2, 2), (0, 0));
+        assert_eq!(update.after(40).state, "updating");
+        update.report("web.1", next, (0, 0));
+        assert_eq!(update.after(seconds).state, expected, "{next:?}");
+    }
+}
+
+#[test]
 fn an_outage_that_only_the_last_previous_task_has_seen_fails_nothing() {
     let latest =
         |failed: u32| (0..63).fold(LatestRequests::default(), |it, at| it.with(at >= 63 - failed));

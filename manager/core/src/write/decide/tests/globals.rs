@@ -136,10 +136,10 @@ fn behaviour_22_a_drained_node_stops_its_task_and_gets_another_when_it_is_active
 }
 
 #[test]
-fn a_node_that_is_active_again_gets_a_task_whatever_the_policy() {
+fn a_node_that_is_active_again_gets_a_server_whatever_the_policy() {
     check(
         "node n1
-         svc web mode=global restart=none
+         svc web mode=global restart=none port=80:80
          svc db mode=global restart=on-failure
          run
          state db.n1 complete

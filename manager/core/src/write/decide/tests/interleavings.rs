@@ -98,9 +98,13 @@ fn running(swarm: &Cluster) -> Vec<String> {
 #[test]
 fn a_node_that_returns_during_a_migration_runs_the_previous_version() {
     let mut swarm = migrating("mode=global");
+    // Otherwise the drain would fail it.
+    swarm.run("update migrate restart=on-failure attempts=1 delay=0\nrun");
     swarm.run("node n1 drain\nnode n2 drain\nrun\nnode n1 active\nrun");
     assert_eq!(running(&swarm), ["web:1"]);
-    swarm.run("update web image=web:3\nrun\nstate migrate.0 failed\nrun");
+    swarm.run(
+        "update web image=web:3\nrun\nstate migrate.0 failed\nrun\nstate migrate.0 failed\nrun",
+    );
     assert_eq!(state(&swarm), Some(UpdateState::RollbackCompleted));
     assert_eq!(running(&swarm), ["web:1"]);
 }

@@ -401,7 +401,7 @@ fn behaviour_75_and_139_generic_resources_are_given_by_number_or_name_and_come_b
     let mut cluster = cluster(
         "node n1 generic=gpu:a,b
          node n2 generic=gpu:1
-         svc web replicas=4 generic=gpu restart=none
+         svc web replicas=4 generic=gpu
          run
          show",
     );

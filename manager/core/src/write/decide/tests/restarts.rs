@@ -309,9 +309,29 @@ fn a_task_that_fails_while_it_is_held_waits_for_its_own_moment() {
 }
 
 #[test]
-fn a_condition_of_none_does_not_shrink_a_service_whose_node_is_lost() {
+fn work_that_must_not_restart_is_not_repeated_when_its_node_is_lost() {
+    for (mode, slot) in [
+        ("replicas=1", "once.1"),
+        ("standalone=keep", "once.1"),
+        ("mode=job:1/1", "once.0"),
+        ("mode=global", "once.n1"),
+        ("mode=global-job", "once.n1"),
+    ] {
+        // A node may have started a task without reporting that.
+        for (start, life) in [("run", "drain"), ("run", "down"), ("decide", "down")] {
+            let mut swarm = cluster(&format!("node n1\nsvc once restart=none {mode}\n{start}"));
+            let first = swarm.find(slot).id;
+            swarm.run(&format!("node n1 {life}\nrun\nwait 60\nnode n1 ready active\nlead\nrun"));
+            let last = swarm.find(slot);
+            assert_eq!((last.id, last.status.state), (first, TaskState::Failed), "{mode} {life}");
+        }
+    }
+}
+
+#[test]
+fn a_condition_of_none_does_not_shrink_a_server_whose_node_is_lost() {
     let script = "node n1
-         svc web restart=none replicas=2
+         svc web restart=none replicas=2 port=80:8080
          run
          node n2
          state web.2 failed

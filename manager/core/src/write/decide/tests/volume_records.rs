@@ -300,7 +300,7 @@ fn a_drain_stops_a_task_only_for_a_node_that_can_run_it() {
             play(&mut swarm, "node n3 drain; wait 900; lead");
             assert_eq!((swarm.find("db.1").id, state(&swarm)), (task, "n3".into()), "{script}");
             assert_eq!(problem_kinds(&swarm), "move-failing", "{script}");
-            let said = crate::sole_data_warnings(&swarm.view(), id(&swarm, "n3")).concat();
+            let said = crate::sole_data_warnings(&swarm.view(), id(&swarm, "n3")).join("");
             assert!(said.contains(reason) && said.contains("or end the drain"), "{script}: {said}");
             play(&mut swarm, "node n3 active");
             assert_eq!((swarm.find("db.1").id, problem_kinds(&swarm)), (task, String::new()));

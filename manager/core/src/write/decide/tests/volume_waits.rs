@@ -1,12 +1,12 @@
-//! By default, a slot that has had a volume starts on nothing else until an operator asks for that.
+//! By default, whatever mounts a volume starts on nothing else until an operator asks for that.
 
 use skep_api::{AssignmentItem, ReportedVolume, TaskState, VolumeReport};
 
 use super::moves::{play, problem_kinds, swarm};
-use super::volumes::{id, place};
+use super::volumes::{id, place, warning};
 use crate::query::mounts::Mounts;
 use crate::state::{Change, Object};
-use crate::tests::Cluster;
+use crate::tests::{Cluster, service_spec};
 use crate::{Removal, Resource, admit_abandon, admit_volume_report};
 
 fn after(script: &str) -> Cluster {
@@ -66,10 +66,115 @@ fn a_command_has_the_id_of_a_node_whose_name_a_shell_would_interpret() {
 }
 
 #[test]
-fn new_slots_and_those_that_prefer_their_volume_do_not_wait() {
+fn a_new_slot_waits_for_an_existing_volume_and_then_gets_it() {
+    const LEFTOVER: &str =
+        "update db replicas=2 max-per-node=1; holds n1 data; update db replicas=1";
+    for (before, script, slot) in [
+        ("run", "svc other volume=data", "other.1"),
+        ("run", "svc other volume=data replicas=3", "other.3"),
+        ("run", "svc job mode=job:1/1 volume=data restart=none", "job.0"),
+        ("run", "svc run volume=data standalone=keep", "run.1"),
+        ("run", "update db replicas=2", "db.2"),
+        ("update db replicas=0", "update db replicas=2", "db.2"),
+        ("rm db", "svc renamed volume=data", "renamed.1"),
+        ("rm db; holds n3 data files", "svc other volume=files", "other.1"),
+        ("holds n1 data", "svc other volume=data", "other.1"),
+        (LEFTOVER, "svc job mode=job:1/1 volume=data", "job.0"),
+        (&format!("{LEFTOVER}; rm db"), "svc renamed volume=data", "renamed.1"),
+        (
+            "update db replicas=0",
+            "svc cache volume=data label=skep.volume_affinity:preferred; svc other volume=data",
+            "other.1",
+        ),
+    ] {
+        let case = format!("{before}; node n3 down; {script}; lead");
+        let mut swarm = after(&case);
+        assert!(place(&swarm, slot).ends_with("on n3, which is down"), "{case}");
+        assert!(problem_kinds(&swarm).contains("unavailable"), "{case}");
+        play(&mut swarm, "node n3 ready");
+        assert_eq!((place(&swarm, slot), warning(&swarm, slot)), ("n3".into(), None), "{case}");
+    }
+}
+
+#[test]
+fn a_further_replica_shares_the_volume_unless_it_cannot_run_there() {
+    for (script, service, expected) in [
+        ("update db replicas=3", "db", "n3 n3 n3"),
+        ("update db replicas=3 max-per-node=2", "db", "n3 n3 n1"),
+        ("node n3 pause; update db replicas=3", "db", "n3 n1 n2"),
+        ("node n3 down; update db replicas=3 max-per-node=1; node n3 ready", "db", "n3 n1 n2"),
+        ("node n3 down; update db replicas=3; abandon n3", "db", "n1 n1 n1"),
+        ("node n3 drain; update db replicas=3; copy", "db", "n1 n1 n1"),
+        ("rm db; svc new volume=files replicas=3", "new", "n1 n2 n3"),
+        (
+            "update db replicas=3 max-per-node=1; rm db; svc new volume=data replicas=3",
+            "new",
+            "n3 n1 n2",
+        ),
+    ] {
+        let swarm = after(script);
+        let mut places = [1, 2, 3].map(|slot| place(&swarm, &format!("{service}.{slot}")));
+        let mut expected = Vec::from_iter(expected.split(' '));
+        // The scheduler chooses freely among the nodes without data.
+        let from = usize::from(expected[0] == "n3");
+        places[from..].sort();
+        expected[from..].sort_unstable();
+        assert_eq!(places[..], expected[..], "{script}");
+    }
+}
+
+#[test]
+fn an_empty_copy_never_replaces_the_volume_of_a_removed_node() {
+    const RUN: &str =
+        "svc run volume=data label=skep.volume_affinity:preferred; holds n1 data; rm run";
+    let mut swarm = after(&format!("node n3 down; {RUN}; rm node n3 force"));
+    assert!(place(&swarm, "db.1").ends_with("which was removed from the swarm"));
+    play(&mut swarm, "abandon n3");
+    assert_eq!(place(&swarm, "db.1"), "n1");
+}
+
+#[test]
+fn a_run_is_refused_unless_it_can_go_to_its_volume_or_wait_for_it() {
+    const ON_N1: &str = "constraint=node.hostname==n1";
+    for (script, setting, refusal) in [
+        ("run", "env=A=1", None),
+        ("node n3 down", "env=A=1", None),
+        ("run", ON_N1, Some("on node n3, where the task cannot run: the task is bound to another")),
+        ("node n3 down", ON_N1, Some("the task is bound to another node")),
+        ("node n3 pause", "env=A=1", Some("not available for new tasks")),
+        ("run", "reserve-memory=900g", Some("insufficient resources")),
+        ("rm db; rm node n3 force", ON_N1, Some("that node was removed")),
+        ("rm db; rm node n3 force; abandon n3", ON_N1, None),
+        ("compat swarm", ON_N1, None),
+    ] {
+        let mut swarm = after(script);
+        let (view, spec) =
+            (swarm.view(), service_spec("run", &["volume=data", "standalone=keep", setting]));
+        let mut changes = crate::admit_create_service(&view, spec, &mut swarm.ids).unwrap().changes;
+        match (crate::write::volumes::admit_volumes(&view, None, &mut changes), refusal) {
+            (Err(error), Some(text)) => assert!(error.message.contains(text), "{script}: {error}"),
+            (outcome, _) => assert!(outcome.is_ok() && refusal.is_none(), "{script}: {outcome:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_new_service_that_cannot_run_beside_the_volume_takes_it_along_or_waits() {
+    const NEW: &str = "svc new volume=data constraint=node.hostname==n1";
+    let swarm = after(&format!("rm db; {NEW}; copy"));
+    assert_eq!((place(&swarm, "new.1"), problem_kinds(&swarm)), ("n1".into(), String::new()));
+    let mut swarm = after(&format!("update db constraint=node.hostname==n3; {NEW}"));
+    assert_eq!((swarm.find("new.1").node, problem_kinds(&swarm)), (None, "move-failing".into()));
+    play(&mut swarm, "abandon n3; holds n1 data");
+    let places = ["db.1", "new.1"].map(|slot| place(&swarm, slot)).join(" ");
+    assert_eq!((places, problem_kinds(&swarm)), ("n3 n1".into(), String::new()));
+}
+
+#[test]
+fn global_services_and_slots_that_prefer_their_volume_do_not_wait() {
     for (script, slot) in [
-        ("node n3 down; update db replicas=2", "db.2"),
-        ("node n3 down; svc other volume=data", "other.1"),
+        ("node n3 down; svc other volume=data label=skep.volume_affinity:preferred", "other.1"),
+        ("compat swarm; node n3 down; svc other volume=data", "other.1"),
         ("node n3 down; svc all mode=global volume=data", "all.n1"),
         ("update db label=skep.volume_affinity:preferred; node n3 down", "db.1"),
         ("compat swarm; node n3 down; wait 10", "db.1"),

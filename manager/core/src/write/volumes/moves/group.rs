@@ -73,7 +73,7 @@ impl<'a> User<'a> {
         let is_elsewhere = self.home.as_ref().is_some_and(|home| {
             home.node != from && !view.is_lost(home.node) && is_supported(view, home.node)
         });
-        // A standalone task names its node, and gets the volumes that are there.
+        // A standalone task is refused instead.
         if standalone::is_marked(&self.service.spec) {
             return false;
         }

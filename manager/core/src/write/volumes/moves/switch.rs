@@ -27,13 +27,16 @@ impl VolumeMove {
         edit.changes()
     }
 
-    /// Binds the slots that the move has stopped to the copies that they have.
+    /// Binds the slots that the move has stopped to the copies that they have, unless an operator has released them.
     pub(super) fn keep_homes(&self, view: &View) -> Vec<Change> {
         let mut edit = Edit::new(view);
         for name in &self.volumes {
             for node in self.nodes().filter(|node| view.volume(name, *node).is_some()) {
                 let volume = edit.take_or_new(name, node);
+                let released = volume.released.clone();
                 edit.put_binding(volume);
+                let volume = edit.take_or_new(name, node);
+                edit.put(Volume { released, ..volume });
             }
         }
         edit.changes()
