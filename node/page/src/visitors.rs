@@ -51,8 +51,12 @@ pub(crate) struct Own {
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct Reset {
     name: String,
+    /// The starter may fail on the tables that the visitor's code has left.
+    #[serde(default)]
+    clears_stores: bool,
 }
 
 /// An archive that is being sent, one project at a time.
@@ -77,9 +81,34 @@ pub(crate) async fn list(
 pub(crate) async fn reset(
     State(api): State<Api>,
     Query(review): Query<Review>,
-    Json(Reset { name }): Json<Reset>,
+    Json(Reset { name, clears_stores }): Json<Reset>,
 ) -> std::result::Result<Json<Outcome>, Failure> {
-    review.run(api, &|api| Box::pin(send_reset(api, name.clone()))).await
+    match clears_stores {
+        true => review.run(api, &|api| Box::pin(clear_and_reset(api, name.clone()))).await,
+        false => review.run(api, &|api| Box::pin(send_reset(api, name.clone()))).await,
+    }
+}
+
+/// The stores go first, because the starter creates its tables when it starts.
+async fn clear_and_reset(api: Api, stack: String) -> Result<Outcome> {
+    // No store is removed for a reset that would be refused.
+    let mut trial = api.clone();
+    trial.is_dry_run = true;
+    send_reset(trial, stack.clone()).await?;
+    let listed = api.stores().list_stores(pb::ListStoresRequest {}).await;
+    let stores = listed.map_err(|status| refusal(&status))?.into_inner().stores;
+    let prefix = format!("{stack}/");
+    let mut changes = Vec::new();
+    for name in stores.into_iter().map(|it| it.name).filter(|it| it.starts_with(&prefix)) {
+        changes.push(format!("store {name} is removed, with its keys and tables"));
+        if !api.is_dry_run {
+            let removed =
+                api.stores().remove_store(pb::RemoveStoreRequest { name, force: true }).await;
+            removed.map_err(|status| refusal(&status))?;
+        }
+    }
+    changes.push(format!("{stack} restarts with the starter's code and settings; its saves stay"));
+    Ok(Outcome { changes, ..send_reset(api, stack).await? })
 }
 
 async fn send_reset(api: Api, stack: String) -> Result<Outcome> {

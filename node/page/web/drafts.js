@@ -6,7 +6,8 @@
 import { attempt } from "./session.js";
 
 /**
- * @typedef {{edits?: [string, {text: string | null}][], mark?: number, at?: number}} Stored
+ * @typedef {[string, {text: string | null}][]} Edits
+ * @typedef {{edits?: Edits, aside?: Edits, name?: string, mark?: number, at?: number}} Stored
  * @typedef {{tenant: string, token: string}} Owner
  */
 
@@ -58,11 +59,37 @@ export function claimDrafts(stack, visit, services) {
   }
 }
 
+/**
+ * Gives a service that was created again the draft of its removed predecessor.
+ * @param {string | null} stack
+ * @param {Owner | null} visit
+ * @param {{id: string, name: string}} service
+ * @param {(id: string) => boolean} exists
+ */
+export function inheritDraft(stack, visit, { id, name }, exists) {
+  const isLeft = (/** @type {string} */ key) => read(key)?.name === name && read(key)?.mark === stamp(stack, visit).mark && !exists(serviceOf(key));
+  const [key, left] = [draftKey(stack, id), draftKeys(stack).find(isLeft)];
+  if (!left || read(key)) return;
+  attempt(() => {
+    localStorage.setItem(key, JSON.stringify(read(left)));
+    localStorage.removeItem(left);
+  });
+}
+
+/** @param {string} key */
+const serviceOf = (key) => key.slice(key.lastIndexOf("/") + 1);
+
 /** @param {Owner} visit @returns {Record<string, Record<string, string | null>>} The changed files of each service. */
 export function draftsOf({ tenant, token }) {
   const own = draftKeys(tenant).filter((key) => read(key)?.mark === checksum(token));
-  const files = (/** @type {string} */ key) => Object.fromEntries((read(key)?.edits ?? []).map(([path, { text }]) => [path, text]));
-  return Object.fromEntries(own.map((key) => [key.slice(draftKey(tenant, "").length), files(key)]));
+  return Object.fromEntries(own.map((key) => [serviceOf(key), filesOf(read(key) ?? {})]));
+}
+
+/** An edit that a reset set aside gets another name if its file was edited again. @param {Stored} stored */
+function filesOf({ edits = [], aside = [] }) {
+  const later = new Map(edits);
+  const earlier = aside.map(([path, { text }]) => [later.has(path) ? `${path}.before-reset` : path, text]);
+  return Object.fromEntries([...earlier, ...edits.map(([path, { text }]) => [path, text])]);
 }
 
 /** Deletes the drafts that other visitors left long ago. @param {Owner} visit */

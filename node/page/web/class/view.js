@@ -144,6 +144,7 @@ function card(visitor, now, routes, tasks, lent, fault) {
     h("p", { class: "actions" },
       app?.editable && h("a", { href: `#/code/${app.id}${word === "save failed" ? "/failed" : ""}`, "aria-label": `Code of ${name}` }, "Code"),
       starter !== "" && action("Reset", () => change("/api/visitors/reset", { name }, { question: { title: `Reset ${name} to the starter?`, action: "Reset" } })),
+      starter !== "" && action("Clear data", () => change("/api/visitors/reset", { name, clearsStores: true }, { question: { title: `Delete the data of ${name}, and reset it?`, action: "Delete" } })),
       expires && may("admin") && action("Extend", () => extend([visitor], now))));
 }
 

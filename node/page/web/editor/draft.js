@@ -4,9 +4,9 @@
 // Each edit lists the contents that it descends from. If the service has any other content in that
 // file, another user changed it, and the edit is a conflict. A reset of the app sets all edits aside.
 
-import { checksum, claimDrafts, draftKey, stamp } from "../drafts.js";
+import { checksum, claimDrafts, draftKey, inheritDraft, stamp } from "../drafts.js";
 import { attempt } from "../session.js";
-import { link } from "../swarm.js";
+import { link, swarm } from "../swarm.js";
 import { visit } from "../visitor.js";
 
 /**
@@ -24,6 +24,10 @@ const hash = (text) => (text === null ? ABSENT : checksum(text));
 export class Draft {
   /** @type {Map<string, SourceFile>} The files of the service's image. */
   deployed = new Map();
+  /** The image of those files. */
+  image = "";
+  /** The image on which the edits were made, and that of the edits that were set aside. */
+  #images = { edits: "", aside: "" };
   /** @type {Map<string, Edit>} */
   #edits = new Map();
   /** @type {Map<string, Edit>} Those of another user's failed save. They are shown while there are no others, and stored with the first change. */
@@ -42,7 +46,9 @@ export class Draft {
   /** @param {string} service @param {() => void} changed */
   constructor(service, changed) {
     this.key = draftKey(link.stack, service);
+    this.name = swarm.service.get(service)?.name ?? "";
     claimDrafts(link.stack, visit(), [service]);
+    inheritDraft(link.stack, visit(), { id: service, name: this.name }, (id) => swarm.service.has(id));
     this.#read();
     window.addEventListener("storage", ({ key }) => {
       if (key !== this.key) return;
@@ -63,6 +69,11 @@ export class Draft {
 
   get hasAside() {
     return this.#aside.length > 0;
+  }
+
+  /** The version that the edits from before a reset belong to, if it is known. */
+  get asideImage() {
+    return this.#images.aside;
   }
 
   /** Includes the removed files, which can be restored. */
@@ -133,15 +144,29 @@ export class Draft {
     this.#resetAt = at;
     if (this.#edits.size === 0) return;
     this.#change(() => {
-      this.#aside = [...new Map([...this.#aside, ...this.#edits])];
+      const replaced = this.#aside.filter(([path, { text }]) => this.#edits.has(path) && text !== null);
+      /** @type {[string, Edit][]} */
+      const copies = replaced.map(([path, edit]) => [`${path}.before-reset`, edit]);
+      if (!this.hasAside) this.#images.aside = this.#images.edits;
+      this.#aside = [...new Map([...this.#aside, ...copies, ...this.#edits])];
       this.#edits.clear();
     });
   }
 
-  /** Returns to the edits that were set aside, or deletes them. @param {boolean} isWanted */
-  resolveAside(isWanted) {
+  /**
+   * The texts that bring the project back to how it was before the reset.
+   * @param {Map<string, SourceFile>} saved The files of `asideImage`.
+   */
+  textsBeforeReset(saved) {
+    /** @type {[string, string | null][]} */
+    const unsaved = this.#aside.map(([path, { text }]) => [path, text]);
+    return new Map([...textsOfSave(saved, this.deployed).filter(([path, text]) => !this.#isDeployed(path, text)), ...unsaved]);
+  }
+
+  /** Deletes the edits that were set aside, and writes `texts`. @param {Map<string, string | null>} texts */
+  resolveAside(texts) {
     this.#change(() => {
-      for (const [path, { text }] of isWanted ? this.#aside : []) this.#edits.set(path, { text, bases: [this.#base(path)] });
+      for (const [path, text] of texts) this.#edits.set(path, { text, bases: [this.#base(path)] });
       this.#aside = [];
     });
   }
@@ -160,8 +185,8 @@ export class Draft {
   #read() {
     if (!this.isStored) return;
     attempt(() => {
-      const { edits = [], earlierTasks = null, aside = [], resetAt = 0 } = JSON.parse(localStorage.getItem(this.key) ?? "{}");
-      [this.#edits, this.#earlierTasks, this.#aside] = [new Map(edits), earlierTasks, aside];
+      const { edits = [], earlierTasks = null, aside = [], resetAt = 0, images = { edits: "", aside: "" } } = JSON.parse(localStorage.getItem(this.key) ?? "{}");
+      [this.#edits, this.#earlierTasks, this.#aside, this.#images] = [new Map(edits), earlierTasks, aside, images];
       this.#resetAt = Math.max(this.#resetAt, resetAt);
     });
   }
@@ -173,7 +198,11 @@ export class Draft {
     apply();
     this.version++;
     if (this.#edits.size === 0) this.#earlierTasks = null;
-    const stored = JSON.stringify({ edits: [...this.#edits], earlierTasks: this.#earlierTasks, aside: this.#aside, resetAt: this.#resetAt, ...stamp(link.stack, visit()) });
+    this.#images.edits = this.image;
+    const stored = JSON.stringify({
+      edits: [...this.#edits], earlierTasks: this.#earlierTasks, aside: this.#aside, resetAt: this.#resetAt,
+      images: this.#images, name: this.name, ...stamp(link.stack, visit()),
+    });
     const isEmpty = this.#edits.size === 0 && !this.hasAside;
     this.isStored = attempt(() => (isEmpty ? localStorage.removeItem(this.key) : localStorage.setItem(this.key, stored))) !== null;
   }

@@ -221,6 +221,35 @@ export class Project {
     return this.refusal === "";
   }
 
+  /** Returns to the project as it was before a reset. Asks first if that replaces later changes. */
+  async bringBack() {
+    const { draft } = this;
+    try {
+      const saved = await this.#filesOf(draft.asideImage).catch((error) => {
+        if (error.status !== 404) throw error;
+        say("The saves from before the reset are no longer kept, so only your unsaved changes come back.");
+        return draft.deployed;
+      });
+      const texts = draft.textsBeforeReset(saved);
+      const replaced = [...draft.changes()].filter(([path, text]) => texts.has(path) && texts.get(path) !== text).map(([path]) => path);
+      const question = { title: `Replace your new changes to ${replaced.join(", ")}?`, text: "You made them after the reset, and they are not saved.", action: "Replace" };
+      if (replaced.length > 0 && !(await confirmed(question))) return false;
+      draft.resolveAside(texts);
+      return true;
+    } catch (/** @type {any} */ error) {
+      this.refusal = `Not brought back: ${error.message}`;
+      return false;
+    }
+  }
+
+  /** The files of one version, or else the present ones. @param {string} image */
+  async #filesOf(image) {
+    if (image === "") return this.draft.deployed;
+    /** @type {Sources} */
+    const { files } = await get(`/api/sources?${new URLSearchParams({ service: this.id, image })}`);
+    return new Map(files.map((file) => [file.path, file]));
+  }
+
   /** A saved file in Base64. @param {string} path @returns {Promise<string>} */
   async contentOf(path) {
     return (await get(`/api/sources/file?${new URLSearchParams({ service: this.id, path })}`)).data;
@@ -232,9 +261,8 @@ export class Project {
     this.draft.offer([]);
     if (image === "") return;
     try {
-      /** @type {Sources} */
-      const { files } = await get(`/api/sources?${new URLSearchParams({ service: this.id, image })}`);
-      if (image === this.#offered) this.draft.offer(textsOfSave(new Map(files.map((file) => [file.path, file])), this.draft.deployed));
+      const files = await this.#filesOf(image);
+      if (image === this.#offered) this.draft.offer(textsOfSave(files, this.draft.deployed));
     } catch (/** @type {any} */ error) {
       this.refusal = `The failed save did not load: ${error.message}`;
     }
@@ -271,6 +299,7 @@ export class Project {
         if (this.loadError) this.refusal = "";
         [this.sources, this.loadError] = [sources, ""];
         this.draft.deployed = new Map(sources.files.map((file) => [file.path, file]));
+        this.draft.image = sources.image;
         this.draft.followReset(sources.resetAt);
       } catch (/** @type {any} */ error) {
         this.loadError = error.message;

@@ -256,13 +256,13 @@ class Editor {
     const { draft, changed } = this.project;
     if (!draft.hasAside && !(isReset && resetAt !== this.#knownReset)) return null;
     /** @param {boolean} wantsChanges */
-    const close = (wantsChanges) => () => {
-      this.#knownReset = resetAt;
-      draft.resolveAside(wantsChanges);
+    const close = (wantsChanges) => async () => {
+      if (!wantsChanges) draft.resolveAside(new Map());
+      if (!wantsChanges || (await this.project.bringBack())) this.#knownReset = resetAt;
       changed();
     };
     return notice("reset", "busy",
-      h("p", null, h("strong", null, "The host has reset this app to the starter."), " Its data stays, and History has its saves.",
+      h("p", null, h("strong", null, "The host has reset this app to the starter."), " History has its saves. If the starter fails on your data, ask the host to clear that.",
         draft.hasAside && " Your changes from before were set aside."),
       draft.hasAside ? [button("Bring them back", close(true)), button("Discard them", close(false))] : dismissal(close(false)));
   }

@@ -31,6 +31,17 @@ fn a_python_class_from_the_guide_is_broken_and_reset_in_a_browser() -> Result<()
 }
 
 #[test]
+fn a_visitors_unsaved_code_outlasts_every_reset_in_a_browser() -> Result<()> {
+    let daemon = start()?;
+    let script = format!(
+        "{DOMAINS}; skep new --starter static demo >&2
+         skep invite create --no-shell-build --set require=seccomp --starter demo class"
+    );
+    let mut browser = browser(&daemon, "class/drafts.mjs")?;
+    daemon.run_within(browser.env("LINK", shell(&daemon, &script)?.trim()), LIMIT)?.ok().map(drop)
+}
+
+#[test]
 fn a_host_is_told_what_each_change_of_a_class_did_in_a_browser() -> Result<()> {
     let api = free_port()?;
     let args = vec![format!("--allow-host-port={api}")];
