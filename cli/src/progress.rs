@@ -6,17 +6,17 @@
 //! situation | outcome
 //! --- | ---
 //! all tasks run, or ran once and exited with 0, and stayed so for the monitor period | `verify: Service web converged`, success
-//! ... but a route reaches no listener, or a new version's health check cannot run | that problem, failure
+//! ... but the managers' verdict on the deploy is that they have a fault | that fault, failure
 //! a migration still runs | the wait continues
 //! a job's tasks are complete | `job complete`, success
 //! the update is paused | `service update paused: ...`, failure
 //! the rollback is paused | `service rollback paused: ...`, failure
 //! an update was rolled back, and that converged | `service rolled back: ...`, failure
 //! a stage waits for its promotion ([`stages`]) | a note with the command, success
-//! the remaining nodes wait for their update windows or locks | a note with their number, success
+//! the remaining nodes wait for their update windows or locks | a note with their number, exit code 4
 //! the service cannot converge ([`stall`]) | its cause ([`cause`]), failure
 //! `--timeout` expires | the pending work, with exit code 124
-//! Ctrl-C | the work continues, success
+//! Ctrl-C | the work continues, exit code 130
 //!
 //! Docker's client 28 succeeds after an automatic rollback. A deploy script must see that its
 //! version is not running, so here that is an error, as in earlier Docker clients.
@@ -33,12 +33,14 @@ mod stages;
 mod stall;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
 use std::time::Instant;
 
 use skep_api::{Mode, RestartCondition, Service, Task, TaskState, UpdateConfig, UpdateState};
 
 use crate::args::Waiting;
+use crate::error::CliError;
 #[cfg(feature = "node")]
 pub(crate) use cause::reason;
 pub(crate) use group::{CODE_FAILED, wait_for_actions, wait_for_services};
@@ -54,6 +56,15 @@ const ERROR_CHARS_MAX: usize = 75;
 
 /// The exit code when `--timeout` expires, as that of `timeout(1)`.
 pub(crate) const CODE_TIMEOUT: u8 = 124;
+
+/// The exit code when nothing has failed, but nodes still wait, as for their update windows.
+pub(crate) const CODE_WAITING: u8 = 4;
+
+/// The error if the leader's response has no verdict on `subject`.
+pub(crate) fn no_verdict(subject: &str) -> CliError {
+    CliError::new(format!("the leader gives no verdict on {subject}"))
+        .hint("run the same release on the managers and on this client")
+}
 
 /// The awaited operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use skep_api::{Time, format_duration};
+use skep_api::{BackupVerdict, Grade, Time, format_duration};
 use skep_wire::pb;
 use tokio::time::Instant;
 
@@ -46,7 +46,6 @@ pub(super) async fn show(client: &Client, format: Option<&str>) -> CliResult<()>
     let in_table = status.items.iter().filter(|item| format.is_some() || !item.is_set_apart());
     let rows = in_table.map(|item| {
         let own = item.lineage_in(&lineage);
-        let fault = own.map(|it| it.fault.as_str()).filter(|it| !it.is_empty());
         let proven = own.map_or("-".to_owned(), |it| {
             it.proven_ns.map_or("never".to_owned(), |ns| crate::ago::ago(Time::from_nanos(ns)))
         });
@@ -56,7 +55,7 @@ pub(super) async fn show(client: &Client, format: Option<&str>) -> CliResult<()>
             if item.error.is_empty() { String::new() } else { format!(": {}", item.error) };
         let shown = format!(
             "{}{}",
-            fault.unwrap_or(item.status_word()),
+            item.status(&lineage).0,
             if format.is_none() { reason.as_str() } else { "" }
         );
         row([
@@ -77,13 +76,22 @@ pub(super) async fn show(client: &Client, format: Option<&str>) -> CliResult<()>
         None => gaps(&status).iter().try_for_each(|text| out::line(&format!("\n{text}")))?,
         Some(_) => omitted(&status.omitted).iter().for_each(|text| out::note(text)),
     }
-    let is_overdue = |it: &&pb::BackupItem| it.age_secs > it.age_limit_secs && !it.is_set_apart();
-    let overdue = status.items.iter().filter(is_overdue).count();
-    match (status.error.as_str(), overdue) {
-        ("", 0) => check_faults(&lineage),
-        ("", 1) => Err(CliError::new("1 backup is overdue")),
-        ("", _) => Err(CliError::new(format!("{overdue} backups are overdue"))),
-        (error, _) => Err(CliError::new(error)),
+    check(&status, &lineage)
+}
+
+/// Fails unless the leader's verdict is good.
+fn check(status: &pb::BackupStatus, lineage: &[pb::LineageItem]) -> CliResult<()> {
+    let bad =
+        status.items.iter().map(|it| (it, it.status(lineage))).filter(|it| it.1.1 == Grade::Bad);
+    let lines = bad.map(|(it, (word, _))| format!("{} {} has the status {word}", it.kind, it.name));
+    let lines = Vec::from_iter(lines.take(NAMED_MAX));
+    let hint = "follow the warnings above; `skep backup verify` shows why a backup is unusable";
+    match BackupVerdict::from(status.verdict) {
+        _ if !status.error.is_empty() => Err(CliError::new(&status.error)),
+        _ if !lines.is_empty() => Err(CliError::new(lines.join("\n")).hint(hint)),
+        BackupVerdict::Unknown => Err(crate::progress::no_verdict("the backups")),
+        verdict if verdict.grade() == Grade::Good => check_faults(lineage),
+        _ => Err(CliError::new("the backups have a fault").hint("follow the warnings above")),
     }
 }
 
@@ -224,4 +232,25 @@ pub(super) fn settings(status: &pb::BackupStatus) -> String {
 
 pub(super) fn print_warnings(status: &pb::BackupStatus) {
     status.warnings.iter().for_each(|warning| out::note(&format!("warning: {warning}")));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_exit_code_follows_the_verdicts() {
+        use BackupVerdict::{Behind, Failing, Offline, OnSchedule, Unknown};
+        for (item, whole, is_ok) in [
+            (Behind, OnSchedule, true),
+            (Offline, OnSchedule, true),
+            (Failing, Failing, false),
+            (OnSchedule, Failing, false),
+            (Unknown, Unknown, false),
+        ] {
+            let items = vec![pb::BackupItem { verdict: item as u32, ..Default::default() }];
+            let status = pb::BackupStatus { items, verdict: whole as u32, ..Default::default() };
+            assert_eq!(check(&status, &[]).is_ok(), is_ok, "{item:?} {whole:?}");
+        }
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skep_api::{Service, Task, TaskCause, TaskState, format_duration};
+use skep_api::{Note, Service, Task, TaskCause, TaskState, format_duration};
 use skep_wire::pb;
 
 use super::current::{by_slot, has_converged, is_updating};
@@ -188,20 +188,15 @@ pub(super) fn failure_text(task: &Task) -> &str {
 }
 
 /// A line for each secret that a service's own rollback has taken back along with the update.
-pub(super) fn restored_secrets(service: &Service) -> Vec<String> {
+pub(super) fn restored_secrets(service: &Service) -> Vec<Note> {
     // Only a failure action leaves a history without a previous spec.
     let Some(failed) = service.history.last().filter(|_| service.previous.is_none()) else {
         return Vec::new();
     };
     let restored = failed.spec.task.component.secrets.iter().filter_map(|old| {
         let new = service.spec.task.component.secrets.iter().find(|it| it.target == old.target)?;
-        (new.id != old.id).then(|| {
-            format!(
-                "the rollback returns from secret {} to the earlier value in {}; if that has \
-                 leaked, replace it with `skep secret rotate`",
-                old.name, new.name
-            )
-        })
+        (new.id != old.id)
+            .then(|| super::warnings::restored_secret(&service.spec.name, &old.name, &new.name))
     });
     restored.collect()
 }

@@ -9,10 +9,11 @@ use skep_wire::pb;
 use super::screen::{Line, Screen};
 use super::stages::{Progress, Stages};
 use super::stall::{Obstacle, Stall, Surroundings, is_retry, is_under_way};
-use super::{After, CODE_TIMEOUT, End, Waiter, cause, observe};
+use super::{After, CODE_TIMEOUT, CODE_WAITING, End, Waiter, cause, observe};
 use crate::args::Waiting;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
+use crate::interrupt::CODE_INTERRUPTED;
 use crate::waits::Waits;
 use crate::{escape, out};
 
@@ -33,7 +34,7 @@ pub(crate) async fn wait_for_services(
     waiting: Waiting,
 ) -> CliResult<()> {
     let members = services.iter().map(|(id, name)| Member::new(id, name, after)).collect();
-    Group { client, members, waiting, layout: Layout::Tasks }.wait().await
+    Group { client, members, waiting, layout: Layout::Tasks, has_waiting: false }.wait().await
 }
 
 /// Waits for the services that `actions` created or updated, with one line for each.
@@ -47,7 +48,7 @@ pub(crate) async fn wait_for_actions(
         .iter()
         .filter(|a| a.kind() == pb::ActionKind::Service && a.verb() != pb::ActionVerb::Remove);
     let members = services.map(|action| Member::new(&action.id, &action.name, after)).collect();
-    Group { client, members, waiting, layout: Layout::Services }.wait().await
+    Group { client, members, waiting, layout: Layout::Services, has_waiting: false }.wait().await
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +63,8 @@ struct Group<'a> {
     members: Vec<Member<'a>>,
     waiting: Waiting,
     layout: Layout,
+    /// Whether nodes of a former member still wait for their update windows or locks.
+    has_waiting: bool,
 }
 
 struct Member<'a> {
@@ -91,7 +94,7 @@ impl Group<'_> {
             _ = tokio::signal::ctrl_c() => {
                 out::note("Operation continuing in background.");
                 out::note(&format!("Use `skep service ps {}` to check progress.", self.names(" ")));
-                Ok(())
+                Err(CliError::silent(CODE_INTERRUPTED))
             }
         }
     }
@@ -119,7 +122,7 @@ impl Group<'_> {
                 }
             }
             if self.members.is_empty() {
-                return Ok(());
+                return if self.has_waiting { Err(CliError::silent(CODE_WAITING)) } else { Ok(()) };
             }
             tokio::select! {
                 message = moved.message() => {
@@ -168,7 +171,7 @@ impl Group<'_> {
             let (lines, end) = member.waiter.look(&service, &tasks, Instant::now());
             if end == Some(End::Silent)
                 && member.waiter.after == After::Change
-                && let Some(error) = observe::failing_problem(self.client, &service, &tasks).await?
+                && let Some(error) = observe::deploy_fault(self.client, &service, &tasks).await?
             {
                 return Err(self.failed(&service, error).await);
             }
@@ -176,9 +179,7 @@ impl Group<'_> {
             if end.is_some() {
                 let mut warnings = observe::volume_warnings(self.client, &service).await?;
                 warnings.extend(observe::held_warning(self.client, &service).await?);
-                for text in warnings {
-                    out::note(&format!("warning: {}: {text}", member.name));
-                }
+                warnings.into_iter().for_each(out::warn);
             }
             match end {
                 None => {}
@@ -208,6 +209,7 @@ impl Group<'_> {
 
     /// Ends the wait for a member whose remaining nodes wait for their update windows or locks.
     async fn leave_waiting(&mut self, at: usize, text: &str) -> CliResult<bool> {
+        self.has_waiting = true;
         let member = &mut self.members[at];
         // A rollback may have begun since the service was read.
         let (service, tasks) = observe::service(self.client, member.id).await?;
@@ -252,9 +254,7 @@ impl Group<'_> {
             let all = observe::tasks(self.client, &id, pb::ListTasksRequest::default()).await;
             cause::add_failure(self.client, service, &all.unwrap_or_default(), &mut error).await;
         }
-        for text in cause::restored_secrets(service) {
-            out::note(&format!("warning: {}: {text}", service.spec.name));
-        }
+        cause::restored_secrets(service).into_iter().for_each(out::warn);
         if !held.is_empty() {
             let (name, held) = (&service.spec.name, held.join(", "));
             error.message += &format!("\n{name} failed, so these were not deployed: {held}");

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use skep_api::{
-    DependencyCondition, Healthcheck, Mode, MountKind, OrderBy, Service, Slot, Task, TaskState,
-    UpdateFailureAction, UpdateState, Verdict, map_of,
+    DependencyCondition, DeployVerdict, Healthcheck, Mode, MountKind, Note, OrderBy, Service,
+    ServiceVerdict, Slot, Task, TaskState, Verdict, map_of,
 };
 use skep_wire::pb;
 
 use super::current::{by_slot, has_converged};
 use super::stall::is_under_way;
+use super::{no_verdict, warnings};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::waits::Waits;
@@ -47,16 +48,13 @@ fn returned_slots(service: &Service, tasks: &[Task]) -> BTreeSet<Slot> {
 
 /// The warning about the nodes that run another version of a global service: the [`returned_slots`],
 /// or those that a window, a lock or a pin holds back. The wait counts only up-to-date tasks.
-pub(super) async fn held_warning(client: &Client, service: &Service) -> CliResult<Option<String>> {
+pub(super) async fn held_warning(client: &Client, service: &Service) -> CliResult<Option<Note>> {
     if service.spec.mode != Mode::Global {
         return Ok(None);
     }
     let count = returned_slots(service, &up_to_date(client, &service.id.to_string()).await?).len();
     if count > 0 {
-        return Ok(Some(format!(
-            "{count} of its nodes rolled this version back; see `skep service rollout status {}`",
-            service.spec.name
-        )));
+        return Ok(Some(warnings::returned_nodes(&service.spec.name, count)));
     }
     let request = pb::GetRolloutRequest { service: service.id.to_string() };
     let rollout = client.stacks().get_rollout(request).await?.into_inner();
@@ -67,43 +65,38 @@ pub(super) async fn held_warning(client: &Client, service: &Service) -> CliResul
             "none" | "completed" | "rollback_completed" | "waiting"
         );
     Ok((is_held && !rollout.message.is_empty())
-        .then(|| format!("{}; see `skep node targets`", rollout.message)))
+        .then(|| warnings::held_nodes(&service.spec.name, &rollout.message)))
 }
 
-/// The problem that makes a change a failure, although the service's tasks run.
-pub(super) async fn failing_problem(
+/// The fault that makes a change a failure, although the service's tasks run.
+pub(super) async fn deploy_fault(
     client: &Client,
     service: &Service,
     tasks: &[Task],
 ) -> CliResult<Option<CliError>> {
-    // Each of these problems shows in a task's status.
+    // Each of these faults shows in a task's status.
     let Some(task) = tasks.iter().find(|it| it.is_wanted() && !it.status.err.is_empty()) else {
         return Ok(None);
     };
-    // Scaling, for example, begins no update.
-    let is_new = service.previous.is_none() || service.update_status.is_some();
-    let has_continued = service.update_state() == Some(UpdateState::Completed)
-        && service
-            .spec
-            .update
-            .as_ref()
-            .is_some_and(|it| it.failure_action == UpdateFailureAction::Continue);
     let name = &service.spec.name;
-    let problems = client.operations().list_problems(pb::ListProblemsRequest::default()).await?;
-    let own = problems.into_inner().problems.into_iter().filter(|it| it.object == *name);
-    let mut failures = own.filter_map(|problem| {
-        let hint = match problem.kind.as_str() {
-            "route-unreachable" => {
-                "listen on 0.0.0.0 at the route's `port`, or set `any_listener`".to_owned()
-            }
-            "health-check-unusable" if is_new => Healthcheck::REMEDY.to_owned(),
-            "requests-failing" if has_continued => format!("see `skep service logs {name}`"),
-            _ => return None,
-        };
-        let said = crate::escape::field(&task.status.err);
-        Some(CliError::new(format!("its tasks run, but {}\n{said}", problem.cause)).hint(hint))
-    });
-    Ok(failures.next())
+    let request =
+        pb::ListRequest { id_prefixes: vec![service.id.to_string()], ..Default::default() };
+    let row = client.control().list_services(request).await?.into_inner().services.pop();
+    let pb::ServiceRow { deploy, deploy_fault, .. } = row.unwrap_or_default();
+    let fault = match DeployVerdict::from(deploy) {
+        DeployVerdict::Unknown => return Ok(Some(no_verdict(name))),
+        DeployVerdict::Faulty => deploy_fault.unwrap_or_default(),
+        _ => return Ok(None),
+    };
+    let hint = match ServiceVerdict::from(fault.verdict) {
+        ServiceVerdict::RouteUnreachable => {
+            "listen on 0.0.0.0 at the route's `port`, or set `any_listener`".to_owned()
+        }
+        ServiceVerdict::Unchecked => Healthcheck::REMEDY.to_owned(),
+        _ => format!("see `skep service logs {name}`"),
+    };
+    let said = crate::escape::field(&task.status.err);
+    Ok(Some(CliError::new(format!("its tasks run, but {}\n{said}", fault.cause)).hint(hint)))
 }
 
 /// The tasks of a service that pass `filter`.
@@ -119,24 +112,25 @@ pub(super) async fn tasks(
 }
 
 /// The warnings about the current tasks that were placed away from their volumes' data.
-pub(super) async fn volume_warnings(client: &Client, service: &Service) -> CliResult<Vec<String>> {
+pub(super) async fn volume_warnings(client: &Client, service: &Service) -> CliResult<Vec<Note>> {
     let mut mounts = service.spec.task.component.mounts.iter();
     if !mounts.any(|mount| matches!(mount.kind, MountKind::Volume { source: Some(_), .. })) {
         return Ok(Vec::new());
     }
     let services = vec![service.id.to_string()];
     let request = pb::ListTasksRequest { services, without_specs: true, ..Default::default() };
-    let mut warnings = Vec::new();
+    let mut notes = Vec::new();
     for row in client.control().list_tasks(request).await?.into_inner().tasks {
         let task = Task::try_from(row.task.unwrap_or_default())?;
         // The task may have been replaced since, on its new node.
         let is_current =
             task.desired <= TaskState::Complete || task.spec_version == service.spec_version;
-        if is_current && !row.node_trouble.is_empty() && !warnings.contains(&row.node_trouble) {
-            warnings.push(row.node_trouble);
+        let note = warnings::moved_task(&service.spec.name, &row.node_trouble);
+        if is_current && !row.node_trouble.is_empty() && !notes.contains(&note) {
+            notes.push(note);
         }
     }
-    Ok(warnings)
+    Ok(notes)
 }
 
 /// The names of the services that must complete before `service` is updated.
@@ -186,7 +180,7 @@ pub(super) async fn dependencies_advance(client: &Client, names: &[String]) -> C
 
 #[cfg(test)]
 mod tests {
-    use skep_api::{Id, ServiceSpec, SpecVersion, TaskStatus, Time, UpdateStatus};
+    use skep_api::{Id, ServiceSpec, SpecVersion, TaskStatus, Time, UpdateState, UpdateStatus};
 
     use super::*;
 

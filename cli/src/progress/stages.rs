@@ -3,7 +3,8 @@
 //! | the open stage | the wait |
 //! |---|---|
 //! | updates or watches | goes on |
-//! | waits for its promotion, or for update windows and locks | ends well |
+//! | waits for its promotion | ends well |
+//! | waits for update windows and locks | ends, with a code of its own |
 //! | has nothing to observe | fails after [`BLOCKED_MAX`] |
 //!
 //! The rows about nodes also apply to an update without stages.

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use skep_api::Digest;
 use skep_api::release::{CHECKSUMS_FILE, FILE_BYTES_MAX, SIGNATURES_FILE, SignedChecksums};
+use skep_api::{Digest, UpgradeVerdict};
 use skep_images::{HttpOptions, http_error_cause, release};
 use skep_wire::pb;
 use tokio::io::AsyncReadExt;
@@ -16,6 +16,7 @@ use crate::args::{SwarmUpgrade, UpgradeVerb};
 use crate::client::Client;
 use crate::error::{CliError, CliResult, os_text};
 use crate::out;
+use crate::progress::CODE_WAITING;
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
 /// How long a release's server may stay silent.
@@ -166,12 +167,26 @@ async fn follow(client: &Client, mut status: pb::UpgradeStatus) -> CliResult<()>
         }
         printed = BTreeMap::from_iter(status.nodes.iter().map(shown));
     }
-    match status.state.as_str() {
-        "paused" => Err(CliError::new(summary(&status))
-            .hint("remove the cause and run `skep swarm upgrade resume`, or `abort` it")),
-        "aborted" => Err(CliError::new(summary(&status))),
-        _ => out::line(&summary(&status)),
-    }
+    out::line(&outcome(&status)?)
+}
+
+/// The summary of an upgrade that has done what was asked.
+fn outcome(status: &pb::UpgradeStatus) -> CliResult<String> {
+    let error = CliError::new(summary(status));
+    Err(match UpgradeVerdict::from(status.verdict) {
+        UpgradeVerdict::Succeeded | UpgradeVerdict::StagePassed => return Ok(error.message),
+        UpgradeVerdict::InProgress | UpgradeVerdict::Waiting => error
+            .hint("it continues by itself; `skep swarm upgrade status` shows what it waits for")
+            .code(CODE_WAITING),
+        UpgradeVerdict::Paused => {
+            error.hint("remove the cause and run `skep swarm upgrade resume`, or `abort` it")
+        }
+        UpgradeVerdict::Aborted => error,
+        // Without a verdict, the leader itself has not been upgraded.
+        UpgradeVerdict::Incomplete | UpgradeVerdict::Unknown => {
+            error.hint("`skep swarm upgrade status` says why the other nodes are not upgraded")
+        }
+    })
 }
 
 fn is_refusal(status: &tonic::Status) -> bool {
@@ -188,6 +203,7 @@ fn show(status: &pb::UpgradeStatus, format: Option<&str>) -> CliResult<()> {
         }));
         let value = json!({
             "Version": status.version, "State": status.state, "Reason": status.reason, "Nodes": nodes,
+            "Verdict": UpgradeVerdict::from(status.verdict).words(),
         });
         return out::print_formatted(&value, format);
     }
@@ -218,4 +234,20 @@ fn summary(status: &pb::UpgradeStatus) -> String {
         "Upgrade to {} {}: {done} of {total} nodes upgraded{rest}",
         status.version, status.state
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_good_verdict_is_a_success() {
+        use UpgradeVerdict::{Incomplete, StagePassed, Succeeded, Unknown, Waiting};
+        for (verdict, code) in
+            [(Succeeded, 0), (StagePassed, 0), (Waiting, 4), (Incomplete, 1), (Unknown, 1)]
+        {
+            let status = pb::UpgradeStatus { verdict: verdict as u32, ..Default::default() };
+            assert_eq!(outcome(&status).err().map_or(0, |it| it.code), code, "{verdict:?}");
+        }
+    }
 }

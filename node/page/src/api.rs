@@ -17,7 +17,7 @@ pub(crate) struct Api {
 
 impl Api {
     pub(crate) fn new(channel: Channel) -> Self {
-        Self { channel: user_channel(channel, None), is_dry_run: false }
+        Self { channel: user_channel(channel, Default::default()), is_dry_run: false }
     }
 
     fn user_channel(&self) -> UserChannel {

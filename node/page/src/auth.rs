@@ -40,7 +40,7 @@ const ENTRIES_MAX: usize = 256;
 /// 32 letters and digits that are hard to confuse. Each carries five bits.
 const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
 /// Keeps a client certificate, which is public and is hashed like a token, from passing for one.
-const TOKEN_PREFIX: &str = "skep_";
+const TOKEN_PREFIX: &str = skep_api::SecretFormat::ACCESS_TOKEN.prefix;
 /// The letters of a new access token, which carry 260 bits.
 const TOKEN_LENGTH: usize = 52;
 

@@ -41,13 +41,15 @@ fn rows(status: &pb::BackupStatus, lineage: &pb::LineageStatus) -> Vec<Value> {
         let history = lineage.histories.iter().find(|it| !it.is_removed && is_of(it, item));
         let own = item.lineage_in(&lineage.items);
         let fault = own.map(|it| it.fault.as_str()).filter(|it| !it.is_empty());
+        let (word, grade) = item.status(&lineage.items);
         // After a fault, a restore may not give the newest backup. The status has a warning with the fix.
         let restorable = item.as_of_ns.filter(|_| fault.is_none());
         json!({
             "kind": item.kind,
             "name": item.name,
             "node": item.node_name,
-            "status": fault.unwrap_or(item.status_word()),
+            "status": word,
+            "is": grade.name(),
             "faulty": fault.is_some(),
             "error": item.error,
             "restorable": restorable.map(nanos_to_millis),
@@ -104,7 +106,13 @@ mod tests {
     /// The status, time and command of each row, for an item `a` on `n1` with one snapshot.
     fn shown(kind: &str, as_of_ns: Option<u64>, fault: &str, is_removed: bool) -> Value {
         let (kind, name, node_name) = (kind.to_owned(), "a".to_owned(), "n1".to_owned());
-        let item = pb::BackupItem { kind, name, node_name, as_of_ns, ..Default::default() };
+        let verdict = match as_of_ns {
+            None => skep_api::BackupVerdict::Missing,
+            Some(_) if kind == "store" => skep_api::BackupVerdict::Behind,
+            Some(_) => skep_api::BackupVerdict::OnSchedule,
+        } as u32;
+        let item =
+            pb::BackupItem { kind, name, node_name, as_of_ns, verdict, ..Default::default() };
         let pb::BackupItem { kind, name, node_name, .. } = item.clone();
         let (mut status, mut lineage) = (pb::BackupStatus::default(), pb::LineageStatus::default());
         "/it's $HOME".clone_into(&mut status.target);

@@ -191,7 +191,7 @@ impl Removal {
     async fn remove_volume(&self, api: &Api) -> std::result::Result<Outcome, Status> {
         let mut node =
             api.node_named(self.node.as_deref()).map_err(|it| skep_wire::to_status(&it))?;
-        let request = pb::VolumeByName { name: self.name.clone(), force: false };
+        let request = pb::VolumeByName { name: self.name.clone(), ..Default::default() };
         if api.is_dry_run {
             // Only the node knows the users of an anonymous volume, and the tasks that still stop.
             let mut users = Vec::new();

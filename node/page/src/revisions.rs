@@ -36,5 +36,6 @@ fn shown(revision: &pb::StackRevision) -> Value {
         "differences": Vec::from_iter(differences),
         "omitted": revision.differences_omitted,
         "refusal": revision.refusal,
+        "failed": revision.has_failed,
     })
 }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use skep_api::{
-    CollectMap, Error, Mode, Network, Node, NodeRole, STACK_LABEL, Service, Task, TaskCause, Time,
+    CollectMap, DeployVerdict, Error, Mode, Network, Node, NodeRole, STACK_LABEL, Service,
+    ServiceVerdict, Task, Time,
 };
 use skep_wire::pb;
 
@@ -83,7 +84,7 @@ pub(crate) struct Progress {
 }
 
 pub(crate) fn service(
-    service: &Service,
+    (service, judged): (&Service, &pb::ServiceRow),
     hue: u16,
     Progress { done, finished, wanted }: Progress,
     why: &[String],
@@ -102,7 +103,7 @@ pub(crate) fn service(
     };
     let secrets = task.component.secrets.iter().map(|secret| &secret.name);
     let configs = task.component.configs.iter().map(|config| &config.name);
-    let value = json!({
+    let mut value = json!({
         "name": spec.name,
         "sources": has_sources(service),
         "hue": hue,
@@ -129,7 +130,26 @@ pub(crate) fn service(
         "memory": task.limits.memory.0,
         "cpus": task.limits.cpus.0 as f64 / 1e9,
     });
+    add_verdicts(&mut value, service, judged);
     (format!("service/{}", service.id), value)
+}
+
+fn add_verdicts(row: &mut Value, service: &Service, judged: &pb::ServiceRow) {
+    let (verdict, deploy) =
+        (ServiceVerdict::from(judged.verdict), DeployVerdict::from(judged.deploy));
+    let causes = Vec::from_iter(judged.faults.iter().map(|it| &it.cause));
+    row["verdict"] =
+        json!({ "is": verdict.grade().name(), "word": verdict.words(), "causes": causes });
+    let fails = |it: &pb::ServiceFault| ServiceVerdict::FailingRequests == it.verdict.into();
+    row["failing"] = judged.faults.iter().any(fails).into();
+    let version = match deploy {
+        DeployVerdict::RolledBack => service.history.last().map(|it| it.version),
+        _ => Some(service.spec_version),
+    };
+    row["setback"] = json!(judged.deploy_fault.as_ref().map(|it| {
+        let is_undone = deploy == DeployVerdict::RolledBack;
+        json!({ "version": version.map(|it| it.0), "cause": it.cause, "undone": is_undone })
+    }));
 }
 
 /// Whether the editor can open it.
@@ -148,7 +168,7 @@ pub(crate) fn task(task: &Task, is_old: bool) -> (String, Value) {
         "at": millis(task.status.at),
         // An ended task keeps the message of the last step that it began.
         "message": if task.status.state.is_terminal() { "" } else { &*task.status.message },
-        "compiling": task.status.cause == Some(TaskCause::Compiling),
+        "compiling": task.status.cause == Some(skep_api::TaskCause::Compiling),
         "err": task.status.err,
         "exit": task.status.exit.map(|exit| exit.code),
         "restarts": task.status.restarts,

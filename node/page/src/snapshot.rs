@@ -28,7 +28,7 @@ pub(crate) async fn build_rows(
         async { api.control().list_tasks(tasks).await },
         async { api.control().list_networks(pb::ListRequest::default()).await },
     )?;
-    let (nodes, services) = (nodes.into_inner(), services.into_inner().services);
+    let (nodes, mut services) = (nodes.into_inner(), services.into_inner().services);
     let tasks = tasks.into_inner().tasks.into_iter().filter_map(|row| row.task);
     let tasks = tasks.map(Task::try_from).collect::<Result<Vec<_>, _>>()?;
     let mut rows = vec![swarm(&nodes.leader)];
@@ -41,8 +41,9 @@ pub(crate) async fn build_rows(
     }
     let mut known = Vec::with_capacity(services.len());
     let serving = serving(&tasks, &lost);
-    for pb::ServiceRow { service, running, desired, completed } in services {
-        let service = Service::try_from(service.unwrap_or_default())?;
+    for judged in &mut services {
+        let pb::ServiceRow { running, desired, completed, .. } = *judged;
+        let service = Service::try_from(judged.service.take().unwrap_or_default())?;
         // Only managers know which tasks are resuming.
         let running = serving.get(&service.id).copied().unwrap_or_default().min(running);
         let progress = progress(&service, running, desired, completed);
@@ -63,14 +64,10 @@ pub(crate) async fn build_rows(
         progress.finished =
             finished.values().filter(|task| task.service == service.id).count() as u64;
     }
-    let (why, failing) = (explain(api, &known).await, failing_services(api, &tasks).await);
+    let why = explain(api, &known).await;
     let hues = hues(known.iter().map(|(service, _)| service));
-    for ((of, progress), why) in known.iter().zip(why) {
-        let (key, mut row) = service(of, hues[&of.id], *progress, &why);
-        if failing.contains(&of.id.to_string()) {
-            row["failing"] = true.into();
-        }
-        rows.push((key, row));
+    for (((of, progress), judged), why) in known.iter().zip(&services).zip(why) {
+        rows.push(service((of, judged), hues[&of.id], *progress, &why));
     }
     let shown = tasks.iter().filter(|task| is_shown(task) || finished.contains_key(&task.id));
     for of in shown.filter(|task| versions.contains_key(&task.service)) {
@@ -81,15 +78,6 @@ pub(crate) async fn build_rows(
     }
     rows.extend(recent.iter().map(event));
     Ok(rows.into_iter().map(|(key, value)| row(before, key, value)).collect_map())
-}
-
-/// The IDs of the services with a task that fails most of its requests. Such a task has an error.
-async fn failing_services(api: &Api, tasks: &[Task]) -> Vec<String> {
-    if !tasks.iter().any(|it| it.status.state == TaskState::Running && !it.status.err.is_empty()) {
-        return Vec::new();
-    }
-    let listed = api.operations().list_failing_services(pb::ListProblemsRequest::default()).await;
-    listed.map(|it| it.into_inner().ids).unwrap_or_default()
 }
 
 /// A job's progress is what it has completed, whatever is running.

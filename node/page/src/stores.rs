@@ -63,7 +63,7 @@ fn backup(status: &pb::BackupStatus, lineage: &[pb::LineageItem], store: &str) -
         "enabled": status.enabled,
         "at": item.as_of_ns.map(|_| at_secs * 1000),
         "current": item.current && fault.is_none(),
-        "overdue": item.age_secs > item.age_limit_secs,
+        "overdue": item.status(lineage).1 == skep_api::Grade::Bad,
         "error": errors.find(|it| !it.is_empty()).map_or("", String::as_str),
     })
 }

@@ -58,11 +58,14 @@ pub(crate) async fn change(
 
 pub(crate) async fn upgrade(State(api): State<Api>) -> Result<Json<Value>, Failure> {
     let status = api.operations().get_upgrade(pb::GetUpgradeRequest {}).await.map_err(refused)?;
-    let pb::UpgradeStatus { version, state, reason, nodes, .. } = status.into_inner();
+    let pb::UpgradeStatus { version, state, reason, nodes, verdict, .. } = status.into_inner();
     let row =
         |it: pb::NodeUpgradeStatus| (it.node_id, json!({ "state": it.state, "detail": it.detail }));
     let nodes = serde_json::Map::from_iter(nodes.into_iter().map(row));
-    Ok(Json(json!({ "version": version, "state": state, "reason": reason, "nodes": nodes })))
+    let is = skep_api::UpgradeVerdict::from(verdict).grade().name();
+    Ok(Json(
+        json!({ "version": version, "is": is, "state": state, "reason": reason, "nodes": nodes }),
+    ))
 }
 
 fn shown(row: &pb::NodeTarget) -> Value {

@@ -69,7 +69,7 @@ export async function change(path, body, { question, done, failed = (message) =>
     }
     const { changes, losses, warnings, digest } = outcome;
     if (!digest) {
-      say([changes.length > 0 ? "Done." : "Nothing changed.", ...changes, ...(done ? [] : warnings)].map(capitalised).join("\n"));
+      say([changes.length > 0 ? "Accepted." : "Nothing changed.", ...changes, ...(done ? [] : warnings)].map(capitalised).join("\n"));
       done?.(outcome);
       return true;
     }

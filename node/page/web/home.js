@@ -68,7 +68,7 @@ function welcome() {
 }
 
 function reasons(services) {
-  const stuck = services.filter((service) => service.health.why.length > 0);
+  const stuck = services.filter(({ health, update }) => health.why.length > 0 && (health.is === "bad" || update?.state === "updating"));
   return stuck.length > 0 && h("section", { class: "reasons", "aria-label": "Why services are not running" },
     stuck.map((service) => h("a", { key: service.id, class: "card reason", "data-is": service.health.is, href: `#/service/${service.id}` },
       h("strong", null, `${service.name} `),

@@ -107,7 +107,7 @@ function result(changed) {
   const state = health(service, [...swarm.task.values()].filter((task) => task.service === service.id));
   return h("section", { class: "differences", "aria-label": "Result", "aria-live": "polite" },
     h("p", { class: "heading" }, h("strong", null, service.name), h("span", { class: "state", "data-is": state.is }, state.word)),
-    state.why.map((line) => h("p", { class: "why" }, line)),
+    state.why.map((line) => h("p", { class: "why", "data-is": state.is }, line)),
     state.note && h("p", { key: "note", class: "soft" }, state.note),
     form.warnings.map((warning) => h("p", { class: "soft" }, warning)),
     service.done > 0 && links(service, changed),

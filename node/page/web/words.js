@@ -80,34 +80,23 @@ export function count(service) {
 
 export const isCompiling = (task) => task.state === "preparing" && task.compiling && !ENDED.has(task.want);
 
-/** A service in a word for colours and in one for people, and what there is to say about it. */
+/** The managers' verdict on a service, in a word for colours and in one for people, and what there is to say about it. */
 export function health(service, tasks = []) {
-  const unplaced = tasks.filter((task) => taskIs(task) === "waiting" && task.err).map((task) => task.err);
-  const why = [...new Set([...unplaced, ...service.why])];
-  const update = service.update?.state ?? "";
+  const { is, word, causes } = service.verdict;
+  if (is === "good") return { is, word, why: [] };
+  if (is === "busy" && tasks.some(isCompiling)) {
+    return { is, word, why: [], note: "A component is compiled before its first start on a node. A large one can take a minute; later starts are fast." };
+  }
+  const said = tasks.filter((task) => task.err && (taskIs(task) === "waiting" || (is === "bad" && taskIs(task) === "running"))).map((task) => task.err);
+  const why = [...new Set([...said, ...service.why])];
   // A slot can return to its old version, and the failure still explains the pause.
-  const hasPaused = (task) => update.endsWith("paused") && task.at >= service.update.at;
+  const hasPaused = (task) => service.update?.state.endsWith("paused") && task.at >= service.update.at;
   const failed = tasks.filter((task) => taskIs(task) === "failed" && task.err && (!isOld(task) || hasPaused(task)));
   const last = failed.sort((a, b) => b.at - a.at)[0];
   const isShort = service.done + service.finished < service.wanted;
   if (last && (isShort || hasPaused(last))) why.unshift(`${taskName(last)} failed ${ago(last.at)}: ${cause(last.err)}`);
-  if (!isShort && service.finished > 0 && service.done === 0 && !tasks.some(isCompiling)) {
-    const note = service.repeats ? "Its restart policy starts it again. To run it once, set the restart condition to on-failure." : null;
-    return { is: "good", word: "finished", why: [], note };
-  }
-  if (!update.endsWith("paused") && tasks.some(isCompiling)) {
-    const note = "A component is compiled before its first start on a node. A large one can take a minute; later starts are fast.";
-    return { is: "busy", word: "waiting for the compiler", why: [], note };
-  }
-  if (update.endsWith("paused")) return { is: "bad", word: "update paused", why };
-  if (update === "updating") return { is: "busy", word: "updating", why };
-  if (update === "rollback_started") return { is: "busy", word: "rolling back", why };
-  if (service.asleep) return { is: "good", word: "asleep, a request wakes it", why: [] };
-  if (service.replicas === 0) return { is: "good", word: "scaled to zero", why: [] };
-  if (!isShort && service.failing) return { is: "bad", word: "failing requests", why: ["Most of its recent requests have failed. Its log may say why."] };
-  if (!isShort) return { is: "good", word: isJob(service) ? "completed" : "running", why: [] };
-  if (why.length === 0) return { is: "busy", word: isJob(service) ? "in progress" : "starting", why };
-  return { is: "bad", word: service.done ? "not all running" : "not running", why };
+  const note = service.finished > 0 && service.repeats ? "Its restart policy starts it again. To run it once, set the restart condition to on-failure." : null;
+  return { is, word, why: isShort && why.length > 0 ? why : [...why, ...causes], note };
 }
 
 /** The whole swarm in a sentence, and how bad that is. */

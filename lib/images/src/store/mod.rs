@@ -182,6 +182,8 @@ struct Shared {
     outbox: Mutex<Weak<Outbox>>,
     /// Pairs of an image and one that a rollback of its service needs.
     rollbacks: Mutex<BTreeSet<(Digest, Digest)>>,
+    /// The loaded names that mean their registries' images, as the swarm has recorded.
+    pushed: Mutex<BTreeSet<String>>,
     /// The claim directories of removed tenants, and since when they are known.
     abandoned: Mutex<BTreeMap<PathBuf, Instant>>,
 }
@@ -250,6 +252,7 @@ impl ImageStore {
             steady_secs: AtomicU64::new(u64::MAX),
             outbox: Mutex::default(),
             rollbacks: Mutex::default(),
+            pushed: Mutex::default(),
             abandoned: Mutex::default(),
         });
         let (tenant, stack_images, replaceable) = Default::default();

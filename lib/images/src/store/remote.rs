@@ -1,5 +1,6 @@
 //! The store's registry operations: resolve, pull and push.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -22,7 +23,7 @@ pub struct Resolution {
     /// The image.
     pub image: Resolved,
     /// Why the registry could not say what the tag means now. If this is set, `image` is the one
-    /// that was last pulled under that tag, and the user must be told.
+    /// that was last pulled or pushed under that tag, and the user must be told.
     pub stale: Option<ImageError>,
 }
 
@@ -59,7 +60,7 @@ impl ImageStore {
     /// Finds what a name stands for, here or at its registry. Layers are fetched only for layouts
     /// whose config does not say what kind of workload the image is.
     ///
-    /// A name that was loaded here stands for what was loaded. For any other tag the registry is
+    /// A name that was loaded here stands for what was loaded, until it is pushed. For any other tag the registry is
     /// asked, as Docker does at each deploy. If the result is the pinned name `deployed`, nothing is
     /// downloaded, and the workload is known only if the image is here.
     pub async fn resolve_tag(
@@ -72,12 +73,13 @@ impl ImageStore {
         let inner = &self.inner;
         let index = inner.index();
         let local = inner.find_name(&index, &name);
-        let known = inner.known_name(&index, &name);
-        let pulled = name.digest.is_none()
-            && known.is_some_and(|known| {
-                index.names.get(&known).is_some_and(|target| target.origin == Origin::Pulled)
-            });
-        let Some(remote) = inner.remote_name(&name).filter(|_| pulled || local.is_none()) else {
+        let known = inner.known_name(&index, &name).filter(|_| name.digest.is_none());
+        let pushed = known.as_ref().is_some_and(|known| inner.pushed.lock().contains(known));
+        let pulled = known.is_some_and(|known| {
+            index.names.get(&known).is_some_and(|target| target.origin == Origin::Pulled)
+        });
+        let is_remote = pushed || pulled || local.is_none();
+        let Some(remote) = inner.remote_name(&name).filter(|_| is_remote) else {
             let digest = local.ok_or_else(|| no_such_image(name.to_string()))?;
             let image = resolved(&name, digest, index.workload(digest));
             return Ok(Resolution { image, stale: None });
@@ -86,15 +88,36 @@ impl ImageStore {
             Download { name: &remote, purpose: Purpose::Describe, deployed, progress: &Silent };
         match (inner.download(download, auth).await, local) {
             (Ok(image), _) => Ok(Resolution { image, stale: None }),
-            (
-                Err(error @ (ImageError::Unreachable { .. } | ImageError::Registry { .. })),
-                Some(digest),
-            ) => {
+            // Nodes would take the loaded image for a tag that stays unpinned.
+            (Err(error), Some(digest))
+                if pushed
+                    || matches!(
+                        error,
+                        ImageError::Unreachable { .. } | ImageError::Registry { .. }
+                    ) =>
+            {
                 let image = resolved(&remote, digest, index.workload(digest));
                 Ok(Resolution { image, stale: Some(error) })
             }
             (Err(error), _) => Err(error),
         }
+    }
+
+    /// Sets the loaded names that mean their registries' images. A manager keeps them loaded, because
+    /// the swarm lists them.
+    pub fn set_pushed(&self, names: BTreeSet<String>) {
+        *self.inner.pushed.lock() = names;
+    }
+
+    /// On any other node, treats a loaded name as if it had been pulled.
+    pub async fn mark_pushed(&self, name: String) -> Result<(), ImageError> {
+        on_files(&self.inner, move |inner| {
+            inner.change(|index| {
+                index.names.entry(name).and_modify(|target| target.origin = Origin::Pulled);
+                Ok(())
+            })
+        })
+        .await
     }
 
     /// Pulls an image even if it is cached, which proves that `auth` has access to it. Returns its
@@ -279,7 +302,10 @@ impl Inner {
             || offer.claims.workload().is_some()
             || self.index().by_digest(offer.digest).is_some();
         if purpose != Purpose::Describe || !is_described {
-            Box::pin(self.store_offer(&source, &offer, name)).await?;
+            // Only a pull replaces a loaded name.
+            let digest = (purpose != Purpose::Pull).then_some(offer.digest);
+            let name = ImageName { digest: name.digest.or(digest), ..name.clone() };
+            Box::pin(self.store_offer(&source, &offer, &name)).await?;
         }
         if purpose == Purpose::Describe {
             self.remember_claims(&offer);

@@ -92,6 +92,26 @@ async fn a_manifest_is_downloaded_once_until_its_tag_moves() {
 }
 
 #[tokio::test]
+async fn a_loaded_name_stays_local_until_it_is_pushed() {
+    for is_manager in [true, false] {
+        let registry = Registry::start().await;
+        let (name, node) = (registry.name("image"), TestStore::new(plain()));
+        let loaded = node.store.load(&name, command("mine").as_slice()).await.expect("loaded");
+        let resolve = async || node.store.resolve_tag(&name, ANONYMOUS, None).await;
+        assert_eq!(resolve().await.expect("local").image.digest, loaded.digest);
+        match is_manager {
+            true => node.store.set_pushed([name.clone()].into()),
+            false => node.store.mark_pushed(name.clone()).await.expect("marked"),
+        }
+        let theirs = digest(&registry.state.lock().artifact.manifest);
+        assert_eq!(resolve().await.expect("remote").image.digest.to_string(), theirs);
+        assert_eq!(node.store.loaded(&name).is_some(), is_manager);
+        registry.state.lock().refusals = &[("HEAD", "403 No"), ("GET", "403 No")];
+        assert!(!resolve().await.is_ok_and(|it| it.stale.is_none()));
+    }
+}
+
+#[tokio::test]
 async fn a_new_leader_confirms_a_deployed_image_without_having_seen_it() {
     let registry = Registry::start().await;
     let name = registry.name("image");

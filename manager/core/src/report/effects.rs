@@ -5,17 +5,23 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{Availability, Node, NodeRole, Service, ServiceSpec, Tenant, Time, UpdateState};
+use skep_api::{
+    Availability, Node, NodeRole, Note, Service, ServiceSpec, Tenant, Time, UpdateState,
+};
 
 use crate::query::live::retention::applied;
+use crate::query::mounts::Mounts;
+use crate::query::nodes::{is_meant_for, is_ready};
 use crate::query::targets::pin;
 use crate::query::updates::{is_rolling_back, replaces_tasks};
 use crate::state::{Change, Key, Object, Pin, Rollout, StackRevision, View, name_some};
 use crate::write::admit::plan::Plan;
+use crate::write::decide::moves::impasse;
 use crate::write::decide::outdated_slots;
 use crate::write::losses::{Occasion, losses};
 use crate::write::revision::changed_values;
 use crate::write::stores::sole_data_warnings;
+use crate::write::volumes::moves;
 
 /// More than a user reads. The removal of a stack can have thousands.
 const CHANGES_MAX: usize = 100;
@@ -42,7 +48,7 @@ impl Effects {
         let removes_tenant = view.tenants().any(|it| after.tenant(&it.name).is_none());
         let removes_service = |it: &Change| matches!(it, Change::Remove(Key::Service(_)));
         if lost.is_empty() && !removes_tenant && plan.changes.iter().any(removes_service) {
-            lost = losses(view, &plan.changes, Occasion::Update, scope);
+            lost = losses(view, &plan.changes, Occasion::Update, scope).into_notes();
         }
         let mut seen = BTreeSet::new();
         for change in &plan.changes {
@@ -80,7 +86,7 @@ impl Effects {
         let rest = changes.len().saturating_sub(CHANGES_MAX);
         changes.truncate(CHANGES_MAX);
         changes.extend((rest > 0).then(|| format!("and {rest} more changes")));
-        Self { changes, losses: lost }
+        Self { changes, losses: Note::texts(lost) }
     }
 }
 
@@ -181,21 +187,7 @@ fn of_node(after: &View, old: &Node, new: &Node) -> Vec<String> {
         lines.push(format!("node {name}: availability changes from {from} to {to}"));
     }
     if is_drained(new) && !is_drained(old) {
-        let tasks = after.tasks_on(new.id).filter(|it| it.is_active());
-        let services =
-            BTreeSet::from_iter(tasks.filter_map(|it| {
-                after.service(it.service).map(|service| service.spec.name.clone())
-            }));
-        let takes_tasks = |it: &Node| {
-            it.spec.availability == Availability::Active
-                && it.status.state == skep_api::NodeState::Ready
-        };
-        let then = match after.nodes().any(takes_tasks) {
-            true => "",
-            false => ", and no other node is available",
-        };
-        let stopped = name_some(services.into_iter());
-        lines.extend(stopped.map(|it| format!("node {name}: the tasks of {it} stop there{then}")));
+        lines.extend(of_drain(after, new));
     }
     if old.spec.role != new.spec.role {
         let managers = after.nodes().filter(|it| it.spec.role == NodeRole::Manager).count();
@@ -210,6 +202,29 @@ fn of_node(after: &View, old: &Node, new: &Node) -> Vec<String> {
         lines.push(format!("the quorum becomes {} of {managers} managers", managers / 2 + 1));
     }
     lines
+}
+
+/// Each service whose tasks cannot simply go elsewhere has a line of its own.
+fn of_drain(after: &View, node: &Node) -> Vec<String> {
+    let mut stuck = moves::all(after);
+    stuck.retain(|it| it.is_active() && it.from == node.id && impasse(after, it).is_some());
+    let (mut lines, mut leaving) = (BTreeSet::new(), BTreeSet::new());
+    for task in after.tasks_on(node.id).filter(|it| it.is_active()) {
+        let Some(service) = after.service(task.service) else { continue };
+        let mounts = Mounts::of(after, task).filter(|_| task.slot.node().is_none());
+        let volumes = mounts.map(|it| it.portable_names()).unwrap_or_default();
+        let name = &service.spec.name;
+        if stuck.iter().any(|it| !it.volumes.is_disjoint(&volumes)) {
+            lines.insert(format!("{name} keep running there, because their volumes cannot move"));
+        } else if after.nodes().any(|it| is_ready(it) && is_meant_for(after, service, it)) {
+            leaving.insert(name.clone());
+        } else {
+            lines.insert(format!("{name} stop there, and no other node is available"));
+        }
+    }
+    let leaving = name_some(leaving.into_iter()).map(|names| format!("{names} stop there"));
+    let host = &node.description.hostname;
+    lines.into_iter().chain(leaving).map(|it| format!("node {host}: the tasks of {it}")).collect()
 }
 
 fn of_pins(view: &View, after: &View, node: &Node) -> Vec<String> {
@@ -320,6 +335,26 @@ mod tests {
             [
                 "node n1: availability changes from active to drain",
                 "node n1: the tasks of web stop there, and no other node is available"
+            ]
+        );
+    }
+
+    #[test]
+    fn a_drain_tells_the_tasks_that_stay_from_those_that_have_nowhere_to_go() {
+        let bound = "constraint=node.hostname==n1";
+        let swarm = cluster(&format!(
+            "node n1\nsvc a\nsvc b\nsvc c\nsvc db volume=data {bound}\nsvc x {bound}\nrun\nnode n2"
+        ));
+        let view = swarm.view();
+        let node = view.find_node("n1").unwrap();
+        let spec = NodeSpec { availability: Availability::Drain, ..node.spec.clone() };
+        let changes = admit_update_node(&view, node.id, node.meta.version, spec, &BTreeSet::new());
+        assert_eq!(
+            described(&swarm, changes.unwrap())[1..],
+            [
+                "node n1: the tasks of db keep running there, because their volumes cannot move",
+                "node n1: the tasks of x stop there, and no other node is available",
+                "node n1: the tasks of a, b, c stop there",
             ]
         );
     }

@@ -14,7 +14,7 @@ import { lastHour } from "./usage.js";
 /**
  * @typedef {{version: number, revision: string, image: string}} Version
  * @typedef {{node: string, service: string, target: Version, running: Version | null, state: string, hold: string}} Target
- * @typedef {{version: string, state: string, reason: string, nodes: Record<string, {state: string, detail: string}>}} Upgrade
+ * @typedef {{version: string, is: string, state: string, reason: string, nodes: Record<string, {state: string, detail: string}>}} Upgrade
  */
 
 /** Why a node does not get the current version. @type {Record<string, string>} */
@@ -46,7 +46,7 @@ export function nodes(changed) {
   return ["Nodes", [
     alert(error),
     upgrade && section(`Upgrade to Skep ${upgrade.version}`, [
-      h("p", null, badge(upgrade.state === "paused" ? "bad" : "busy", upgrade.state), " ", upgrade.reason),
+      h("p", null, badge(upgrade.is, upgrade.state), " ", upgrade.reason),
       command("skep swarm upgrade status"),
     ]),
     table({

@@ -19,6 +19,7 @@ import { table } from "../table.js";
  * @property {Difference[]} differences
  * @property {number} omitted
  * @property {string} refusal
+ * @property {boolean} failed
  */
 
 /**
@@ -41,7 +42,7 @@ export function revisions(stack, changed) {
       { title: "Deployed", kind: "time", wide: true, value: (row) => row.at, cell: (row) => time(row.at) },
       {
         title: "Actions", kind: "actions",
-        cell: (row) => (row === value[0] ? badge("good", "current") : row.refusal === "" && row.id !== value[0].id && may("operator") && rollBack(stack, row.id)),
+        cell: (row) => (row.failed ? badge("bad", "failed") : row === value[0] ? badge("good", "current") : row.refusal === "" && row.id !== value[0].id && may("operator") && rollBack(stack, row.id)),
       },
     ],
   }, changed));

@@ -47,6 +47,7 @@ export function service(id, tab, changed) {
   const state = health(row, [...swarm.task.values()].filter((task) => task.service === row.id));
   return [row.name, [
     links(row, changed),
+    row.setback?.undone && h("p", { key: "setback", class: "why", role: "status" }, `Version ${row.setback.version}: ${row.setback.cause}`),
     tabs(`#/service/${id}`, tab, {
       Tasks: () => tasks(row, state, changed),
       Logs: () => logs(`service=${row.id}`, `skep service logs --follow ${row.name}`),
@@ -163,17 +164,19 @@ function upstreams({ upstreams }, lent) {
 function history(service, changed) {
   const { value, error } = details(service, changed);
   const rows = value?.history;
+  /** @param {Version} row */
+  const failure = (row) => service.setback?.version === row.version && service.setback.cause;
   return [
     alert(error),
     table({
       id: `history ${service.id}`, label: "Versions", rows, key: (row) => String(row.version), empty: null,
       columns: [
         { title: "Version", kind: "number", value: (row) => row.version, cell: (row) => row.version },
-        { title: "Image", value: (row) => row.image, cell: (row) => [h("span", { title: row.image }, imageName(image(row.image))), h("small", { class: "narrow" }, changes(row))] },
+        { title: "Image", value: (row) => row.image, cell: (row) => [h("span", { title: row.image }, imageName(image(row.image))), h("small", { class: "narrow" }, changes(row)), failure(row) && h("small", { class: "bad" }, failure(row))] },
         service.replicas !== null && { title: "Replicas", kind: "number", wide: true, value: (row) => row.replicas, cell: (row) => row.replicas },
         { title: "Changed", wide: true, text: changes, cell: changes },
         { title: "Since", kind: "time", wide: true, value: (row) => row.since, cell: (row) => row.since !== null && time(row.since) },
-        { title: "Actions", kind: "actions", cell: (row) => (row === rows?.[0] ? badge("good", "current") : may("operator") && rollBack(service, row)) },
+        { title: "Actions", kind: "actions", cell: (row) => (failure(row) ? badge("bad", "failed") : row === rows?.[0] ? badge("good", "current") : may("operator") && rollBack(service, row)) },
       ],
     }, changed),
     service.stack && h("p", { key: "stack", class: "soft links" }, "To roll back all its services together, open the stack ", stackLink(service.stack), "."),

@@ -21,6 +21,7 @@ import { ago, plural, taskName } from "../words.js";
  * @property {string} name
  * @property {string} node
  * @property {string} status
+ * @property {string} [is]
  * @property {boolean} faulty
  * @property {string} error
  * @property {number | null} restorable
@@ -32,9 +33,6 @@ import { ago, plural, taskName } from "../words.js";
 /** The time that the user has chosen for each row, as its field has it. @type {Map<string, string>} */
 const chosen = new Map();
 window.addEventListener("hashchange", () => chosen.clear());
-
-/** @type {Record<string, string>} */
-const GRADES = { Current: "good", OK: "good", Behind: "busy", Offline: "busy" };
 
 /** @param {string[] | undefined} lines */
 const warnings = (lines) => Boolean(lines?.length) &&
@@ -124,7 +122,7 @@ export function backups(changed) {
     { title: "Last proven", kind: "time", wide: true, value: (row) => row.proven, cell: ({ proven }) => (proven ? ago(proven) : "never") },
     {
       title: "Status", value: (row) => `${row.status} ${row.error}`,
-      cell: ({ status, error, removed }) => [badge(removed ? "" : (GRADES[status] ?? "bad"), status), error !== "" && h("small", null, error)],
+      cell: ({ status, error, is }) => [badge(is ?? "", status), error !== "" && h("small", null, error)],
     },
   ];
   return ["Backups", [

@@ -4,7 +4,7 @@
 //! `--compat=swarm` sends no policy. A node's restart counts as an attempt like a manager's, so the
 //! node gets only the attempts that the slot has left.
 
-use skep_api::{Compat, Origin, RestartPolicy, Task};
+use skep_api::{Compat, Origin, RestartCondition, RestartPolicy, Task};
 
 use crate::state::View;
 
@@ -16,7 +16,9 @@ pub(super) fn own_restart(
     task: &Task,
     policy: &RestartPolicy,
 ) -> Option<RestartPolicy> {
-    if view.compat() == Compat::Swarm && !task.is_standing() {
+    // The node must know `none`, which also holds across its own restart.
+    let restarts = policy.condition != RestartCondition::None;
+    if view.compat() == Compat::Swarm && restarts && !task.is_standing() {
         return None;
     }
     let is_fixed =

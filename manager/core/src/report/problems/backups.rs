@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_api::{Id, Node, Tenant, Time, format_duration};
+use skep_api::{BackupVerdict, Grade, Id, Node, Tenant, Time, format_duration};
 
 use super::{nodes, stores};
 use crate::state::labels::volumes_of;
@@ -32,6 +32,29 @@ pub struct BackupHealth {
     pub is_error_public: bool,
     /// The node whose absence explains the fault, if it is absent.
     pub node: Option<Id<Node>>,
+    /// Whether it has no backup.
+    pub is_missing: bool,
+    /// Whether its node is offline, and its last backup suffices meanwhile.
+    pub is_set_apart: bool,
+    /// For a store, whether its node confirms that every write is uploaded.
+    pub is_current: Option<bool>,
+}
+
+impl BackupHealth {
+    /// Each bad verdict is a problem.
+    pub fn verdict(&self) -> BackupVerdict {
+        let (is_overdue, has_error) = (self.age > self.age_limit, !self.error.is_empty());
+        match self.is_current {
+            _ if self.is_missing && (is_overdue || has_error) => BackupVerdict::Missing,
+            _ if self.is_missing => BackupVerdict::Awaited,
+            _ if self.is_set_apart => BackupVerdict::Offline,
+            _ if is_overdue => BackupVerdict::Overdue,
+            _ if has_error => BackupVerdict::Failing,
+            Some(true) => BackupVerdict::Current,
+            Some(false) => BackupVerdict::Behind,
+            None => BackupVerdict::OnSchedule,
+        }
+    }
 }
 
 /// Of several entries with one name, the last that has a fault counts.
@@ -47,7 +70,9 @@ pub(super) fn problems(view: &View, backups: &[BackupHealth], now: Time) -> Vec<
         }
     }
     let mut owners = None;
-    for backup in backups.iter().filter(|it| !it.error.is_empty() || it.age > it.age_limit) {
+    // That of an offline node is a consequence, which only the users of its stack see.
+    for backup in backups.iter().filter(|it| it.verdict().grade() == Grade::Bad || it.is_set_apart)
+    {
         if backup.node.is_some_and(|id| view.node(id).is_none_or(|it| nodes::is_retired(view, it)))
         {
             continue;
@@ -110,4 +135,37 @@ fn volume_stacks(view: &View) -> BTreeMap<String, &str> {
         }
     }
     stacks
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_is_bad_however_recent_the_backup_is() {
+        let view = crate::tests::cluster("node n1").view();
+        for (error, age, is_missing, is_current, expected) in [
+            ("", 1, false, None, BackupVerdict::OnSchedule),
+            ("", 1, false, Some(false), BackupVerdict::Behind),
+            ("", 1, true, None, BackupVerdict::Awaited),
+            ("", 99, true, None, BackupVerdict::Missing),
+            ("", 99, false, None, BackupVerdict::Overdue),
+            ("gone", 1, true, None, BackupVerdict::Missing),
+            ("gone", 1, false, None, BackupVerdict::Failing),
+            ("gone", 0, false, Some(true), BackupVerdict::Failing),
+        ] {
+            let (error, [age, age_limit]) = (error.to_owned(), [age, 9].map(Duration::from_secs));
+            let health = BackupHealth {
+                error,
+                age,
+                age_limit,
+                is_missing,
+                is_current,
+                ..Default::default()
+            };
+            assert_eq!(health.verdict(), expected);
+            let is_listed = !problems(&view, &[health], Time::ZERO).is_empty();
+            assert_eq!(is_listed, expected.grade() == Grade::Bad, "{expected:?}");
+        }
+    }
 }

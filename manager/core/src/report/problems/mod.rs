@@ -31,18 +31,20 @@ mod services;
 mod stores;
 #[cfg(test)]
 mod tests;
+mod verdict;
 mod volume_waits;
 mod volumes;
 mod watch;
 mod webhook;
 
-use skep_api::{CertificateSource, NodeCondition, RouteCertificate, Service, Time};
+use skep_api::{CertificateSource, NodeCondition, RouteCertificate, Service, Time, UpgradeVerdict};
 
 pub use self::backups::BackupHealth;
 pub use self::nodes::of_condition;
 pub use self::running::failing_services;
 pub use self::services::replicas_wanted;
 pub use self::stores::of_missing_store;
+pub use self::verdict::{ServiceFault, Verdicts, verdicts};
 pub use self::watch::Watch;
 pub use self::webhook::Failure;
 use crate::report::status::routes::{RouteStatus, route_statuses};
@@ -51,7 +53,7 @@ pub use crate::state::{
 };
 use crate::state::{CAUSE_BYTES_MAX, FollowedTag, View, one_line};
 pub use crate::write::admit::failing_cron::admit_cron_outcomes;
-use crate::write::certificates;
+use crate::write::{certificates, upgrade};
 
 /// The longest host name.
 const OBJECT_BYTES_MAX: usize = 253;
@@ -123,10 +125,9 @@ pub fn list_with(
     now: Time,
 ) -> Vec<Problem> {
     for service in view.services() {
-        problems.extend(services::problems(view, service, now));
+        problems.extend(services::faults(view, service, now).into_iter().map(|it| it.1));
         problems.extend(of_tag(view, service, now));
     }
-    problems.extend(cron::problems(view));
     problems.extend(volumes::problems(view, now));
     problems.extend(restore::problems(view));
     problems.extend(loans::problems(view, now));
@@ -178,7 +179,8 @@ fn of_tag(view: &View, service: &Service, now: Time) -> Option<Problem> {
 }
 
 fn of_upgrade(view: &View, now: Time) -> Option<Problem> {
-    let upgrade = view.upgrade().filter(|it| it.state == crate::state::UpgradeState::Paused)?;
+    let upgrade =
+        view.upgrade().filter(|it| upgrade::verdict(view, it) == UpgradeVerdict::Paused)?;
     let (version, cause) = (&upgrade.version, upgrade.pause_reason(view));
     let problem = Problem::new("upgrade-paused", version, &format!("Skep {version}"), &cause, now);
     Some(problem.with_command("skep swarm upgrade status"))

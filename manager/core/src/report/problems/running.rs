@@ -11,12 +11,13 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{Id, Service, Task, TaskCause, Time};
+use skep_api::{Id, Service, ServiceVerdict, Task, TaskCause, Time};
 
+use super::verdict::{self, ServiceFault};
 use crate::query::in_shell;
 use crate::query::targets::state::runs;
 use crate::query::targets::{self, HoldReason};
-use crate::state::{FailingCron, NodeFaults, Problem, View, name_some};
+use crate::state::{FailingCron, NodeFaults, View, name_some};
 
 /// The services with a task that fails most of its requests.
 pub fn failing_services(view: &View) -> BTreeSet<Id<Service>> {
@@ -25,7 +26,7 @@ pub fn failing_services(view: &View) -> BTreeSet<Id<Service>> {
     tasks.filter(|task| serves(view, task)).map(|task| task.service).collect()
 }
 
-pub(super) fn problems(view: &View, service: &Service, now: Time) -> Vec<Problem> {
+pub(super) fn faults(view: &View, service: &Service, now: Time) -> Vec<ServiceFault> {
     #[cfg(feature = "planted-bugs")]
     if crate::planted::is_planted(crate::planted::Bug::RunningTaskHasNoProblem) {
         return Vec::new();
@@ -35,7 +36,7 @@ pub(super) fn problems(view: &View, service: &Service, now: Time) -> Vec<Problem
         let nodes = running.iter().filter(|it| has_fault(it)).filter_map(|it| view.node(it.node?));
         name_some(BTreeSet::from_iter(nodes.map(|it| it.description.hostname.clone())).into_iter())
     };
-    let problem = |kind, cause: String| Problem::of_service(kind, service, &cause, now);
+    let problem = |kind, cause: String| verdict::fault(kind, service, &cause, now);
     let logs = || format!("skep service logs {}", service.spec.name);
     let mut problems = Vec::new();
     // A failing cron trigger has its own problem, and its runs count as requests.
@@ -49,29 +50,35 @@ pub(super) fn problems(view: &View, service: &Service, now: Time) -> Vec<Problem
             |it: &Task| faults(it).is_some_and(|of| of.failing_triggers.contains(&it.id));
         if let Some(nodes) = nodes_where(&requests) {
             let cause = format!("most of its requests fail on {nodes}");
-            problems.push(problem("requests-failing", cause).with_command(logs()));
+            let (verdict, problem) = problem(ServiceVerdict::FailingRequests, cause);
+            problems.push((verdict, problem.with_command(logs())));
         } else if let Some(nodes) = nodes_where(&triggers) {
             problems.push(match skep_api::ExternalServer::is_bound(&service.spec) {
                 true => problem(
-                    "requests-failing",
+                    ServiceVerdict::FailingRequests,
                     format!("its server fails new connections from {nodes}"),
                 ),
-                false => problem("trigger-failing", format!("a trigger has a fault on {nodes}")),
+                false => problem(
+                    ServiceVerdict::FailingTrigger,
+                    format!("a trigger has a fault on {nodes}"),
+                ),
             });
         }
     }
     if let Some(nodes) = nodes_where(&|task| NodeFaults::has_unreachable_route(view, task)) {
-        problems
-            .push(problem("route-unreachable", format!("a route reaches no listener on {nodes}")));
+        problems.push(problem(
+            ServiceVerdict::RouteUnreachable,
+            format!("a route reaches no listener on {nodes}"),
+        ));
     }
     if let Some(nodes) = nodes_where(&|task| in_shell::is_unchecked(view, task)) {
         let cause = format!("its health check cannot run on {nodes}");
-        problems.push(problem("health-check-unusable", cause));
+        problems.push(problem(ServiceVerdict::Unchecked, cause));
     }
     if let Some(fault) = running.iter().find_map(|task| port_fault(task))
         && let Some(nodes) = nodes_where(&|task| port_fault(task).as_ref() == Some(&fault))
     {
-        problems.push(problem("port-closed", format!("{fault} on {nodes}")));
+        problems.push(problem(ServiceVerdict::PortClosed, format!("{fault} on {nodes}")));
     }
     let has_returned = |task: &Task| {
         view.service_settings(service).options.stays_on_disconnect
@@ -79,7 +86,7 @@ pub(super) fn problems(view: &View, service: &Service, now: Time) -> Vec<Problem
     };
     if let Some(nodes) = nodes_where(&has_returned) {
         let cause = format!("the current version failed and was rolled back on {nodes}");
-        problems.push(problem("device-rolled-back", cause));
+        problems.push(problem(ServiceVerdict::DeviceRolledBack, cause));
     }
     problems
 }

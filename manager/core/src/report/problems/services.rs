@@ -16,10 +16,11 @@ use std::time::Duration;
 
 use skep_api::{
     Id, Mode, Node, NodeRuns, Origin, RestartPolicy, RunState, ScheduleStatus, ScheduledRun,
-    Service, Task, TaskState, Time, UpdateState,
+    Service, ServiceVerdict, Task, TaskState, Time, UpdateState,
 };
 
-use super::running;
+use super::verdict::{ServiceFault, fault};
+use super::{cron, running};
 use crate::query::faults::{Fault, ending, has_failed, is_unplaceable};
 use crate::query::targets::resuming;
 use crate::query::targets::state::{DeviceProgress, device_states, runs};
@@ -55,23 +56,31 @@ pub fn replicas_wanted(view: &View, service: &Service) -> u64 {
     }
 }
 
-pub(super) fn problems(view: &View, service: &Service, now: Time) -> Vec<Problem> {
+/// The fault of a deploy that is or was rolled back has the verdict `RollingBack`.
+pub(super) fn faults(view: &View, service: &Service, now: Time) -> Vec<ServiceFault> {
     if is_command_job(&service.spec) || stop::is_restoring(view, service) {
         return Vec::new();
     }
     let tasks = current_tasks(view, service);
-    let problem = |kind, (cause, since): Fault| Problem::of_service(kind, service, &cause, since);
-    let mut problems = Vec::from_iter(match service.job {
-        Some(_) => failed_job(view, service, &tasks, now).map(|it| problem("job-failed", it)),
+    let of = |(verdict, (cause, since)): (_, Fault)| fault(verdict, service, &cause, since);
+    let mut faults = Vec::from_iter(match service.job {
+        Some(_) => {
+            failed_job(view, service, &tasks, now).map(|it| of((ServiceVerdict::JobFailed, it)))
+        }
         None => missing_replicas(view, service, &tasks, now),
     });
-    let rollout = failed_rollout(view, service, &tasks, now);
-    problems.extend(rollout.map(|fault| problem("rollout-failed", fault)));
-    problems.extend(running::problems(view, service, now));
-    problems
+    faults.extend(failed_rollout(view, service, &tasks, now).map(of));
+    faults.extend(running::faults(view, service, now));
+    faults.extend(cron::fault(view, service));
+    faults
 }
 
-fn missing_replicas(view: &View, service: &Service, tasks: &[&Task], now: Time) -> Option<Problem> {
+fn missing_replicas(
+    view: &View,
+    service: &Service,
+    tasks: &[&Task],
+    now: Time,
+) -> Option<ServiceFault> {
     let (mut serving, mut faults) = (0, Vec::new());
     for slot in slots(tasks) {
         let is_closed = slot[0].slot.node().is_some_and(|node| !view.is_sound(node));
@@ -102,8 +111,10 @@ fn missing_replicas(view: &View, service: &Service, tasks: &[&Task], now: Time) 
     let cause = format!("{serving} of {wanted} replicas run: {cause}");
     // The cause of a crash loop alternates.
     let fingerprint = format!("{serving} of version {}", service.spec_version.0);
-    let problem = Problem::of_service("replicas-missing", service, &cause, since);
-    (serving < wanted || failing.is_some()).then_some(Problem { fingerprint, down_node, ..problem })
+    let verdict =
+        if serving == 0 { ServiceVerdict::NotRunning } else { ServiceVerdict::NotAllRunning };
+    let problem = Problem { fingerprint, down_node, ..fault(verdict, service, &cause, since).1 };
+    (serving < wanted || failing.is_some()).then_some((verdict, problem))
 }
 
 /// The last node of a slot, if it is down and its task had not ended before.
@@ -235,32 +246,43 @@ fn failed_runs(runs: &[ScheduledRun], date: Time) -> Option<&'static str> {
         .then_some("a run does not end, so later runs are skipped")
 }
 
-fn failed_rollout(view: &View, service: &Service, tasks: &[&Task], now: Time) -> Option<Fault> {
+fn failed_rollout(
+    view: &View,
+    service: &Service,
+    tasks: &[&Task],
+    now: Time,
+) -> Option<(ServiceVerdict, Fault)> {
     let status = service.update_status.as_ref()?;
     let undone = undone::since(view, service, status.started_at);
-    let cause = match status.state {
-        UpdateState::Paused => "the update is paused after a failure",
-        UpdateState::RollbackPaused => "the rollback is paused after a failure",
+    let (verdict, cause) = match status.state {
+        UpdateState::Paused => {
+            (ServiceVerdict::UpdatePaused, "the update is paused after a failure")
+        }
+        UpdateState::RollbackPaused => {
+            (ServiceVerdict::UpdatePaused, "the rollback is paused after a failure")
+        }
         // A rollback that a user requests keeps the spec that it replaces.
         UpdateState::RollbackStarted | UpdateState::RollbackCompleted
             if service.previous.is_none() || undone.is_some() =>
         {
-            "the update failed and was rolled back"
+            (ServiceVerdict::RollingBack, "the update failed and was rolled back")
         }
         UpdateState::Updating | UpdateState::RollbackStarted => {
             let task = tasks.iter().find(|task| is_stalled(task, now))?;
-            return Some((format!("the update waits: {}", task.status.err), task.meta.created_at));
+            let cause = format!("the update waits: {}", task.status.err);
+            return Some((ServiceVerdict::UpdateStuck, (cause, task.meta.created_at)));
         }
         UpdateState::Completed | UpdateState::RollbackCompleted => return None,
     };
     let failed = tasks.iter().filter(|it| has_failed(it) && it.status.at >= status.started_at);
-    Some(match newest(failed.copied()).map(|task| ending(view, task)) {
+    let fault = match newest(failed.copied()).map(|task| ending(view, task)) {
         Some((how, at)) => (format!("{cause}: {how}"), at),
         None => match undone.filter(|it| !it.cause.is_empty()) {
             Some(undone) => (format!("{cause}: {}", undone.cause), now),
             None => (cause.to_owned(), now),
         },
-    })
+    };
+    Some((verdict, fault))
 }
 
 /// The tasks that are not being removed, by slot. For a job, those of its current iteration.

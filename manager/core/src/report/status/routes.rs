@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Node, NodeState, OrderBy, RouteSpec, Service, ServiceSpec};
+use skep_api::{Node, NodeState, OrderBy, RouteSpec, Service, ServiceSpec, Warnings};
 
 use crate::query::live::retention;
 use crate::report::assign::routed_tasks;
 use crate::state::routes::bypass;
 use crate::state::routes::merge::conflict;
-use crate::state::{NodeFaults, View, name_some};
+use crate::state::{NodeFaults, View, name_some, warnings};
 use crate::write::admit::open_port;
 use crate::write::routes::{passwords, protections_differ};
 
@@ -112,13 +112,9 @@ fn task_errors(view: &View, service: &Service, healthy: usize) -> Vec<String> {
 
 /// Warnings for a deploy of `spec` about nodes that will not serve its routes, ways around their
 /// protection, and Traefik labels.
-pub fn route_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
-    let routes = spec.options().routes.clone();
-    let traefik = crate::write::routes::traefik::warning(spec);
-    if routes.is_empty() {
-        return Vec::from_iter(traefik);
-    }
-    let mut warnings = node_errors(view, |node| {
+pub fn route_warnings(view: &View, spec: &ServiceSpec) -> Warnings {
+    let (routes, mut found) = (spec.options().routes.clone(), Warnings::default());
+    let closed = node_errors(view, |node| {
         reported_error(node).or_else(|| {
             let (port, flag) = node.description.route_ports.enabled().min()?;
             (port < node.description.lowest_port).then(|| {
@@ -126,11 +122,12 @@ pub fn route_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
             })
         })
     });
+    found.notes.extend(closed.iter().filter(|_| !routes.is_empty()).map(warnings::unserved_routes));
     if routes.iter().any(RouteSpec::has_options) {
-        warnings.extend(bypass::warning(spec, &routes));
+        bypass::find(spec, &routes, &mut found);
     }
-    warnings.extend(traefik);
-    warnings
+    crate::write::routes::traefik::check(spec, &mut found);
+    found
 }
 
 fn reported_error(node: &Node) -> Option<String> {

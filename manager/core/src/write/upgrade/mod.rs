@@ -10,7 +10,7 @@ mod turns;
 use std::collections::BTreeSet;
 
 use skep_api::release::{CHECKSUMS_FILE, SIGNATURES_FILE, UpgradeProgress};
-use skep_api::{Digest, Error, Id, Node, NodeRole, Result, RolloutStage, Time};
+use skep_api::{Digest, Error, Id, Node, NodeRole, Result, RolloutStage, Time, UpgradeVerdict};
 
 pub use self::turns::{Managers, is_busy, reconcile};
 use crate::query::constraint::Constraint;
@@ -114,6 +114,24 @@ pub fn admit_resume(view: &View, skip: &[String], now: Time) -> Result<Vec<Chang
 /// Admits that no further node is upgraded. One that has restarted completes its trial.
 pub fn admit_abort(view: &View) -> Result<Vec<Change>> {
     Ok(Upgrade { state: UpgradeState::Aborted, ..current(view)? }.store(view))
+}
+
+/// Whether the nodes run the release. One without a key, or that was skipped, is not meant to.
+pub fn verdict(view: &View, upgrade: &Upgrade) -> UpgradeVerdict {
+    let is_settled = |(_, place): &(&Node, NodeUpgrade)| {
+        matches!(place, NodeUpgrade::Upgraded | NodeUpgrade::NoKey | NodeUpgrade::Skipped)
+    };
+    match upgrade.state {
+        UpgradeState::Paused => UpgradeVerdict::Paused,
+        UpgradeState::Aborted => UpgradeVerdict::Aborted,
+        UpgradeState::AwaitingPromotion => UpgradeVerdict::StagePassed,
+        UpgradeState::Running if is_busy(view, upgrade) => UpgradeVerdict::InProgress,
+        UpgradeState::Running => UpgradeVerdict::Waiting,
+        UpgradeState::Completed if upgrade.nodes(view).iter().all(is_settled) => {
+            UpgradeVerdict::Succeeded
+        }
+        UpgradeState::Completed => UpgradeVerdict::Incomplete,
+    }
 }
 
 /// Aborts the upgrade in a restored state, whose purpose may be to escape that release.

@@ -201,6 +201,21 @@ fn a_task_that_fails_during_a_turn_or_a_watch_pauses_the_rest() {
 }
 
 #[test]
+fn a_task_that_runs_once_ends_with_the_restart_and_pauses_nothing() {
+    let mut swarm = Swarm::new(
+        &format!("node m1 manager\n{WORKERS}svc web mode=global restart=none\nrun"),
+        &[],
+    );
+    swarm.report("m1", "1.0.1", UpgradeProgress::Idle);
+    swarm.start("", 1).unwrap();
+    let first = swarm.turns().remove(0);
+    swarm.report(&first, "1.0.1", UpgradeProgress::Idle);
+    swarm.cluster.run(&format!("wait 1\nstate web.{first} failed"));
+    swarm.run();
+    assert_eq!(swarm.state().0, UpgradeState::Completed);
+}
+
+#[test]
 fn a_stage_without_a_worker_is_refused_also_after_a_skip() {
     let mut swarm = Swarm::new(&format!("node m1 manager\n{WORKERS}"), &[]);
     assert!(swarm.start("node.labels.ring==labb", 1).unwrap_err().message.contains("no worker"));
@@ -242,4 +257,28 @@ fn a_new_manager_without_a_key_pauses_the_upgrade_and_a_restore_ends_it() {
     assert_eq!((swarm.run().as_str(), swarm.state().0), ("", UpgradeState::Paused));
     swarm.cluster.apply(end_after_restore(&swarm.cluster.view()));
     assert_eq!(swarm.state(), (UpgradeState::Aborted, false));
+}
+
+#[test]
+fn an_upgrade_has_succeeded_only_once_every_node_with_a_key_runs_the_release() {
+    for (build, expected) in
+        [("skep-x86_64", UpgradeVerdict::Succeeded), ("skep-arm", UpgradeVerdict::Incomplete)]
+    {
+        let mut swarm = Swarm::new(&format!("node m1 manager\n{WORKERS}node w4 down"), &["w2"]);
+        let judged = |swarm: &Swarm| {
+            let view = swarm.cluster.view();
+            verdict(&view, view.upgrade().unwrap())
+        };
+        swarm.start("", 5).unwrap();
+        let view = swarm.cluster.view();
+        let (version, build) = ("1.0.0".to_owned(), build.to_owned());
+        let report = UpgradeReport { version, build, ..UpgradeReport::default() };
+        swarm.cluster.apply(admit_report(&view, view.find_node("w1").unwrap().id, report));
+        assert_eq!(judged(&swarm), UpgradeVerdict::InProgress);
+        swarm.run();
+        assert_eq!(judged(&swarm), UpgradeVerdict::Waiting);
+        swarm.cluster.run("node w4 ready");
+        swarm.run();
+        assert_eq!(judged(&swarm), expected);
+    }
 }

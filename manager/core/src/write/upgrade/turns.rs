@@ -201,15 +201,19 @@ impl Upgrade {
     }
 }
 
-/// A service whose task has failed on `node` since then. Jobs and tenants fail for their own reasons.
+/// A service whose task has failed on `node` since then. Jobs and tenants fail for their own reasons,
+/// and any restart ends a task that runs once.
 fn failed_service<'a>(view: &'a View, node: &Node, since: Time) -> Option<&'a str> {
     let failed = view.tasks_on(node.id).filter(|task| {
         matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
             && task.status.at >= since
     });
     let mut services = failed.filter_map(|task| view.service(task.service));
-    let counts =
-        |it: &&Service| !it.spec.mode.is_job() && view.tenant_of_stack(&it.meta.stack).is_none();
+    let counts = |it: &&Service| {
+        !it.spec.mode.is_job()
+            && it.spec.task.restart.condition != skep_api::RestartCondition::None
+            && view.tenant_of_stack(&it.meta.stack).is_none()
+    };
     services.find(counts).map(|service| service.spec.name.as_str())
 }
 

@@ -58,7 +58,8 @@ fn play(swarm: &mut Cluster, line: &str) {
         ["register", name, n] => view.find_node(name).ok().cloned().map(|mut node| {
             node.status.addr = "192.0.2.1".to_owned();
             node.status.mesh_port = n.parse().unwrap();
-            node.description.level = if n == "1" { FEATURE_LEVEL - 1 } else { FEATURE_LEVEL };
+            node.description.level =
+                if n == "1" { skep_api::membership::PROTOCOL_LEVEL - 1 } else { FEATURE_LEVEL };
             Change::Update(Object::Node(node))
         }),
         ["store", service, home] => view.find_node(home).ok().map(|home| {
