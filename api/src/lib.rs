@@ -27,6 +27,7 @@ pub use base::filter::has_labels;
 pub use base::id::{Id, IdGen, IdParseError};
 pub use base::ordering::{CollectMap, OrderBy, map_of};
 pub use base::secret::SecretBytes;
+pub use base::secret_format::SecretFormat;
 pub use base::spawn::{boxed, essential_task};
 pub use base::subnet::Subnet;
 pub use base::text::{decode_text, edit_distance, excerpt};
@@ -34,7 +35,7 @@ pub use base::time::{Skew, Time};
 pub use base::timetable::{Timetable, zoned_time};
 pub use base::token_bucket::{RefillRate, TokenBucket};
 pub use base::units::{Bytes, NanoCpus, ParseUnitError};
-pub use base::warning::{Danger, Note};
+pub use base::warning::{Danger, Note, Warnings};
 pub use image::allowed_host::AllowedHost;
 pub use image::app::{App, AppComponent, AppRoute, AppVariable, RouteHandler, StaticSite};
 pub use image::app_route::{RouteCaptures, RoutePattern};
@@ -136,6 +137,7 @@ pub use swarm::task::{
 pub use swarm::task_error::{TaskCause, TaskError};
 pub use swarm::tenant::{Quota, Quotas, Tenant, TenantDefaults, TenantGrant, TenantPolicy};
 pub use swarm::trusted_proxies::TrustedProxies;
+pub use swarm::verdict::{BackupVerdict, DeployVerdict, Grade, ServiceVerdict, UpgradeVerdict};
 pub use swarm::web_ui::WebUiSettings;
 
 /// The label that makes an object part of a stack, as Docker's client writes it.

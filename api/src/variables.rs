@@ -98,9 +98,9 @@ variables! {
     }
     SKEP_ACCEPT {
         set_by: "You, in the override file of `skep up` or in the environment",
-        read_by: "The build",
-        values: "The keys that the build's error gives, separated by commas",
-        meaning: "Accepts lines that Skep cannot follow, although that could lose or expose data.",
+        read_by: "The build, and every command",
+        values: "The keys that an error gives, separated by commas",
+        meaning: "Accepts dangers: side effects that can lose data, expose it, or run other code than you wrote.",
     }
     SKEP_COPY {
         set_by: "You, the override file of `skep up`",

@@ -17,7 +17,7 @@ use crate::error::{CliError, CliResult};
 use crate::out::{self, Column, List, row};
 
 /// The token prefix, by which users and secret scanners recognize one.
-const TOKEN_PREFIX: &str = "skep_";
+const TOKEN_PREFIX: &str = skep_api::SecretFormat::ACCESS_TOKEN.prefix;
 
 const COLUMNS: &[Column] = &[
     ("ID", "ID"),

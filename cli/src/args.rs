@@ -100,11 +100,14 @@ pub(crate) enum Verb {
         #[arg(required = true, value_name = "TASK")]
         tasks: Vec<String>,
     },
-    /// Remove tasks of `skep run --detach`; their named volumes stay
+    /// Remove tasks of `skep run --detach`; their volumes stay
     Rm {
         /// Kill a running task
         #[arg(short, long)]
         force: bool,
+        /// Remove the task's anonymous volumes too
+        #[arg(short, long)]
+        volumes: bool,
         /// Names or IDs
         #[arg(required = true, value_name = "TASK")]
         tasks: Vec<String>,

@@ -9,7 +9,7 @@ use tonic::Code;
 
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::out;
+use crate::{out, warnings};
 
 /// The time between two looks at the progress.
 const POLL: Duration = Duration::from_millis(100);
@@ -67,7 +67,7 @@ pub(crate) async fn last_writes(client: &Client, name: &str) {
     if status.is_ok_and(|status| status.get_ref().enabled)
         && let Err(error) = Box::pin(flush(client, &selects)).await
     {
-        out::note(&format!("warning: {error}"));
+        out::warn(warnings::condition(error));
     }
 }
 
@@ -81,11 +81,7 @@ pub(crate) async fn last_backup(client: &Client, stack: &str) {
             out::note(&format!("Took a last backup of stack {stack}."));
         }
         Ok(_) => {}
-        Err(error) => out::note(&format!(
-            "warning: the last backup of stack {stack} is not complete: {}; uploads continue while \
-             its nodes run",
-            error.message
-        )),
+        Err(error) => out::warn(warnings::incomplete_last_backup(stack, &error.message)),
     }
 }
 
@@ -114,7 +110,7 @@ pub(crate) async fn wait(
         let (lost, left): (Vec<_>, Vec<_>) = progress.pending.iter().partition(|it| it.is_lost);
         if left.is_empty() && (lost.is_empty() || began.elapsed() >= LOST_MAX) {
             for pb::UnsavedData { kind, name, error, .. } in &lost {
-                out::note(&format!("warning: {kind} {name} cannot be saved completely: {error}"));
+                out::warn(warnings::incomplete_save(kind, name, error));
             }
             let (time, is_new) = (Time::from_nanos(progress.date_ns), request.requested_ns != 0);
             return Ok(Some(Saved { time, is_complete: lost.is_empty(), is_new }));

@@ -33,7 +33,7 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::transfer::{Download, blocking};
 use crate::user_file::read_text;
-use crate::{ago, node_api, out};
+use crate::{ago, node_api, out, warnings};
 
 /// The logs that are downloaded at once. Most are small, so each costs one round trip.
 const PREFETCHED_MAX: usize = 8;
@@ -151,9 +151,9 @@ impl Source {
         }
         if foreign.len() < self.sets.len() {
             if foreign.contains(&self.sets[0].0) {
-                out::note("warning: this is a former key; newer backups need the current one");
+                out::warn(warnings::former_key());
             } else if !foreign.is_empty() {
-                out::note("Some earlier backups need another key, and are left out.");
+                out::warn(warnings::other_key());
             }
             self.sets.retain(|(set, _)| !foreign.contains(set));
         }
@@ -523,7 +523,7 @@ pub(crate) fn read_key(path: &Path) -> CliResult<SecretKey> {
 /// Whether a value looks like a key, perhaps a mistyped one, and not like a file's name.
 pub(crate) fn is_key(value: &str) -> bool {
     let is_random = |word: &str| word.len() > 40 && word.bytes().all(|b| b.is_ascii_alphanumeric());
-    value.contains("AGE-SECRET-KEY-")
+    value.contains(skep_api::SecretFormat::BACKUP_KEY.prefix)
         || (!value.contains(['/', '.'])
             && (value.starts_with("age1") || value.split([' ', '\n', '-']).any(is_random)))
 }

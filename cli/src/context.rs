@@ -18,7 +18,7 @@ use crate::args::{self, Cli, Connect, ContextSettings};
 use crate::client::Address;
 use crate::error::{CliError, CliResult};
 use crate::out::{self, Column, List, row};
-use crate::{connection, inspect, pretty};
+use crate::{connection, inspect, pretty, warnings};
 
 /// The built-in context: `SKEP_HOST` or the local socket.
 const DEFAULT: &str = "default";
@@ -152,7 +152,7 @@ fn switch(connect: &Connect, name: &str) -> CliResult<()> {
         Ok(())
     })?;
     if selected(connect)? != name {
-        out::note("Warning: SKEP_HOST or SKEP_CONTEXT overrides the current context; unset it");
+        out::warn(warnings::overridden_context());
     }
     out::line(name)
 }

@@ -8,7 +8,7 @@ use crate::args::{ListArgs, SwarmToken, TokenCreate};
 use crate::client::Client;
 use crate::error::CliResult;
 use crate::out::{self, Column, List, row};
-use crate::{access, filter, flags};
+use crate::{access, filter, flags, warnings};
 
 const TOKEN_COLUMNS: &[Column] = &[
     ("Name", "NAME"),
@@ -84,7 +84,7 @@ async fn create(client: &Client, args: TokenCreate) -> CliResult<()> {
     }
     let root = client.control().get_root_ca(pb::GetRootCaRequest {}).await;
     if root.is_ok_and(|root| root.get_ref().rotating) {
-        out::note("warning: this token stops working when the current root rotation ends");
+        out::warn(warnings::token_of_old_root());
     }
     out::note(&format!(
         "Created the join token {}. It is shown only once; use it as `join-token` in skep.toml, or \

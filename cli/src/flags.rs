@@ -7,14 +7,14 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use skep_api::{
-    Bytes, ConfigRef, FileTarget, Id, Mount, MountKind, NetworkAttachment, PortConfig, Preference,
-    Protocol, PublishMode, SecretRef,
+    Bytes, ConfigRef, FileTarget, Id, Mount, MountKind, NetworkAttachment, Note, PortConfig,
+    Preference, Protocol, PublishMode, SecretRef,
 };
 
 pub(crate) use crate::error::os_text;
 use crate::error::{CliError, CliResult};
-use crate::out;
 use crate::user_file::read_text;
+use crate::{out, warnings};
 
 /// Reads `[[address:]published:]target[/protocol]`, ranges too, or
 /// `published=,target=,protocol=,mode=,host_ip=`.
@@ -133,7 +133,7 @@ pub(crate) fn mount(text: &str) -> CliResult<Mount> {
             // It holds for every mount.
             ("consistency", Some(_)) => {}
             ("tmpfs-mode" | "bind-propagation", Some(_)) => {
-                out::note(&format!("--mount: {key} has no effect on a component"));
+                out::warn(warnings::unused_mount_option(key));
             }
             (_, Some(_)) => return Err(bad(format!("unexpected key '{key}' in '{field}'"))),
         }
@@ -142,7 +142,7 @@ pub(crate) fn mount(text: &str) -> CliResult<Mount> {
         return Err(bad("target is required".to_owned()));
     }
     if (size.is_some() && kind != "tmpfs") || (!labels.is_empty() && kind != "volume") {
-        out::note(&format!("--mount: options of other mount types have no effect on type={kind}"));
+        out::warn(warnings::options_of_other_mount(kind));
     }
     let kind = match (kind, source, subpath.map(str::to_owned)) {
         ("volume", source, subpath) => {
@@ -246,7 +246,7 @@ pub(crate) fn network(text: &str) -> CliResult<NetworkAttachment> {
             Some(("name", value)) => value.clone_into(&mut network.target),
             Some(("alias", value)) => network.aliases.push(value.to_owned()),
             Some(("driver-opt", option)) => {
-                out::note(&format!("note: the network's driver has no option {option:?}"));
+                out::warn(warnings::unknown_driver_option(format_args!("{option:?}")));
             }
             _ => return Err(CliError::new(format!("invalid field key {field}"))),
         }
@@ -353,19 +353,14 @@ pub(crate) fn labels(all: &[String]) -> BTreeMap<String, String> {
 const HEARTBEAT_LABEL: &str = "skep.heartbeat";
 
 /// Unknown `skep.` labels are not refused, because constraints may already use them.
-pub(crate) fn label_warning(key: &str, value: &str) -> Option<String> {
+pub(crate) fn label_warning(key: &str, value: &str) -> Option<Note> {
     if key == skep_api::StoreGroup::NODE_LABEL {
-        return (value != "true" && value != "false").then(|| {
-            format!("WARNING: `{key}={value}` has no effect; only `{key}=true` places stores here")
-        });
+        return (value != "true" && value != "false")
+            .then(|| warnings::unused_store_label(key, value));
     }
     let is_reserved = key.to_ascii_lowercase().starts_with(skep_api::ServiceOptions::PREFIX);
-    (is_reserved && key != HEARTBEAT_LABEL).then(|| {
-        format!(
-            "WARNING: `{key}` is not a node option and is stored as a plain label; did you mean \
-             `{HEARTBEAT_LABEL}`?"
-        )
-    })
+    (is_reserved && key != HEARTBEAT_LABEL)
+        .then(|| warnings::unknown_node_option(key, HEARTBEAT_LABEL))
 }
 
 #[cfg(test)]

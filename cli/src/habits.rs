@@ -5,7 +5,7 @@ use skep_wire::pb;
 
 use crate::client::Client;
 use crate::error::CliError;
-use crate::out;
+use crate::{out, warnings};
 
 const COMMANDS: &[(&str, &str)] = &[
     ("compose", "use `skep up` to develop, and `skep stack deploy` to deploy"),
@@ -53,9 +53,7 @@ pub(crate) fn note_late_flag(args: &[String]) {
         && (["--publish", "--replicas", "--secret", "--mount"].contains(&flag.as_str())
             || (flag == "-p" && is_port(value)))
     {
-        out::note(&format!(
-            "warning: `{flag}` follows the image, so it is passed to the component"
-        ));
+        out::warn(warnings::flag_after_image(flag));
     }
 }
 

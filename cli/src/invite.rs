@@ -13,7 +13,7 @@ use crate::args::{
 use crate::client::{Address, Client};
 use crate::error::{CliError, CliResult};
 use crate::out::{self, Column, List, row};
-use crate::{access, stack, system, tenant};
+use crate::{access, stack, system, tenant, warnings};
 
 const TOKEN_BYTES: usize = 24;
 const COLUMNS: &[Column] = &[
@@ -66,7 +66,7 @@ async fn update(client: &Client, args: InviteUpdate) -> CliResult<()> {
     (request.expires, request.extend) = (given("--expires", expires)?, given("--extend", extend)?);
     (request.upstreams, request.remove_upstreams) = (upstreams, upstream_rm);
     let updated = client.hosting().update_invitation(request).await?.into_inner();
-    warn(&updated.warnings);
+    out::warnings(&updated.warnings);
     match updated.effects.is_empty() {
         true => out::note("nothing has changed"),
         false => out::note(&updated.effects.join("\n")),
@@ -85,7 +85,7 @@ async fn renew(client: &Client, args: InviteRenew) -> CliResult<()> {
     update.expires = given("--expires", args.expires)?;
     let renewed = client.hosting().renew_invitation(request).await;
     let renewed = renewed?.into_inner();
-    warn(&renewed.warnings);
+    out::warnings(&renewed.warnings);
     let link = link(client, &renewed.web_ui_url, &token).await;
     let invitation = renewed.invitation.unwrap_or_default();
     let pb::Invitation { name, used, uses, .. } = &invitation;
@@ -104,7 +104,7 @@ async fn announce_removal(client: &Client, args: &InviteRm) -> CliResult<()> {
     // The removal itself reports an unknown name.
     let named = all.iter().filter(|it| args.names.contains(&it.name) && !it.losses.is_empty());
     for pb::Invitation { name, losses, .. } in named {
-        lines.push(format!("WARNING: removing invitation {name} ends its link for good."));
+        lines.push(warnings::removed_invitation(name).into());
         lines.extend(losses.iter().map(|loss| format!("  - {loss}")));
         lines.push(format!("To stop only the link, run `skep invite close {name}` instead."));
     }
@@ -127,10 +127,6 @@ fn given(flag: &str, value: Option<String>) -> CliResult<String> {
         }
         value => Ok(value.unwrap_or_default()),
     }
-}
-
-fn warn(warnings: &[String]) {
-    warnings.iter().for_each(|warning| out::note(&format!("WARNING: {warning}")));
 }
 
 async fn link(client: &Client, web_ui_url: &str, token: &str) -> String {
@@ -197,9 +193,7 @@ async fn create(client: &Client, args: InviteCreate) -> CliResult<()> {
     let created = created?.into_inner();
     let invitation = created.invitation.unwrap_or_default();
     let warnings = created.warnings.into_iter().chain(api_warning);
-    for warning in warnings.chain(confinement_warning(&invitation, &info)) {
-        out::note(&format!("WARNING: {warning}"));
-    }
+    out::warnings(&Vec::from_iter(warnings.chain(confinement_warning(&invitation, &info))));
     let link = link(client, &created.web_ui_url, &token).await;
     out::note(&summary(&invitation));
     out::line(&link)
@@ -237,10 +231,7 @@ fn settings(pairs: &[String]) -> CliResult<TenantSettings> {
 
 /// The address of this manager's web UI. It never fails, because the token must still be shown.
 async fn own_web_ui(client: &Client) -> String {
-    out::note(
-        "WARNING: the web UI has no host name, so the link leads to this manager's own address; set \
-         one with `skep swarm update --ui-host HOST`",
-    );
+    out::warn(warnings::link_without_host());
     let opened = client.node().open_page(pb::OpenPageRequest {}).await;
     opened.map_or_else(|_| "https://HOST".to_owned(), |opened| opened.into_inner().url)
 }
@@ -296,7 +287,7 @@ async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
     }
     let rows = list(client).await?.into_iter().map(|it| {
         if !it.problem.is_empty() {
-            out::note(&format!("WARNING: invitation {}: {}", it.name, it.problem));
+            out::warn(warnings::invitation_problem(&it.name, &it.problem));
         }
         row([
             ("ExpiresAt", expiry(&it).into()),

@@ -4,7 +4,7 @@ use skep_wire::pb;
 use tonic::Response;
 
 use crate::client::Client;
-use crate::out;
+use crate::{out, warnings};
 
 /// Sends a deploy, update or rollback, whose `losses_first` and `offers_shell` are selected by `flags`.
 /// If the leader responds with losses, prints those and sends the request again. `lists` selects the
@@ -43,6 +43,6 @@ pub(crate) async fn warn_of_dependents(client: &Client, kind: pb::ResourceKind, 
     // The refusal names those.
     if !dependents.is_empty() && !dependents.iter().any(|it| it.blocks_removal) {
         let all = Vec::from_iter(dependents.iter().map(ToString::to_string)).join(", ");
-        out::note(&format!("warning: {name} is needed by {all}"));
+        out::warn(warnings::dependents(name, all));
     }
 }

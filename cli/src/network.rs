@@ -9,7 +9,7 @@ use crate::args::{self, Inspect, ListArgs, NetworkCreate};
 use crate::client::Client;
 use crate::error::{CliError, CliResult, Errors};
 use crate::out::{self, Column, List, row, text};
-use crate::{all_nodes, filter, flags, inspect, pretty, system, tasks};
+use crate::{all_nodes, filter, flags, inspect, pretty, system, tasks, warnings};
 
 const COLUMNS: &[Column] =
     &[("ID", "NETWORK ID"), ("Name", "NAME"), ("Driver", "DRIVER"), ("Scope", "SCOPE")];
@@ -49,7 +49,7 @@ fn spec(args: NetworkCreate) -> CliResult<NetworkSpec> {
             .hint("use an --ip-range that excludes these addresses"));
     }
     if matches!(args.ipv6, Some(None | Some(true))) {
-        out::note("note: --ipv6 has no effect: addresses within a swarm are IPv4");
+        out::warn(warnings::unused_ipv6());
     }
     Ok(NetworkSpec {
         ipam: ipam(&args)?,

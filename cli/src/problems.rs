@@ -58,13 +58,6 @@ pub(crate) async fn run(client: &Client, args: Problems) -> CliResult<()> {
     }
 }
 
-/// The IDs of the services with a task that fails most of its requests.
-pub(crate) async fn failing_services(client: &Client) -> CliResult<Vec<String>> {
-    let listed =
-        client.operations().list_failing_services(pb::ListProblemsRequest::default()).await?;
-    Ok(listed.into_inner().ids)
-}
-
 async fn list(client: &Client, args: &Problems) -> CliResult<()> {
     let request = pb::ListProblemsRequest::default();
     let open = client.operations().list_problems(request).await?.into_inner();

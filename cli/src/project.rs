@@ -3,6 +3,7 @@
 //! file | content
 //! --- | ---
 //! `node.json` | the [`Record`]
+//! `given.json` | the volumes and secrets that Skep gave the last deploy
 //! `node.lock`, `session.lock` | see [`Lock`]
 //! `node.log` | the output of a node in the background
 //! `skep.sock` | the node's socket, unless that path is too long
@@ -17,6 +18,7 @@ use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::process::{FlockType, Pid, fcntl_getlk};
 use serde::{Deserialize, Serialize};
 use skep_api::{Digest, OrderBy};
+use skep_build::stack::given::Given;
 
 use crate::args::NodeFlags;
 use crate::error::{CliError, CliResult};
@@ -24,6 +26,7 @@ use crate::error::{CliError, CliResult};
 /// Keeps the path of the socket short.
 const NAME_CHARS_MAX: usize = 16;
 const RECORD: &str = "node.json";
+const GIVEN: &str = "given.json";
 
 /// The state of one stack from one directory. Two checkouts of a project do not share data.
 #[derive(Debug, Clone)]
@@ -121,8 +124,21 @@ impl Project {
     }
 
     pub(crate) fn save(&self, record: &Record) -> CliResult<()> {
-        let path = self.state.join(RECORD);
-        let text = serde_json::to_vec_pretty(record).map_err(io::Error::from);
+        self.write(RECORD, record)
+    }
+
+    pub(crate) fn given(&self) -> Vec<Given> {
+        serde_json::from_slice(&fs::read(self.state.join(GIVEN)).unwrap_or_default())
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn save_given(&self, given: &[Given]) -> CliResult<()> {
+        self.write(GIVEN, &given)
+    }
+
+    fn write(&self, name: &str, value: &impl Serialize) -> CliResult<()> {
+        let path = self.state.join(name);
+        let text = serde_json::to_vec_pretty(value).map_err(io::Error::from);
         text.and_then(|text| skep_durable::replace(&path, &text, skep_durable::PRIVATE))
             .map_err(|error| CliError::io("write", &path, &error))
     }

@@ -12,8 +12,8 @@ use skep_api::{Reference, SecretBytes};
 use skep_images::{CredentialHelper, ImageError, StoredCredentials, default_docker_config};
 
 use crate::error::{CliError, CliResult};
-use crate::out;
 use crate::output_file::OutputFile;
+use crate::{out, warnings};
 
 /// Longer than any password.
 const PASSWORD_BYTES_MAX: u64 = 64 << 10;
@@ -72,7 +72,7 @@ pub(crate) fn login(username: &str, registry: &str) -> CliResult<()> {
     let auth = STANDARD.encode(format!("{username}:{password}"));
     auths[registry] = json!({ "auth": auth });
     write(&config)?;
-    out::note(&format!("The password is stored unencrypted in {}.", config_file()?.display()));
+    out::warn(warnings::plain_password(config_file()?.display()));
     out::line(&format!("Credentials for {registry} stored"))
 }
 
@@ -117,7 +117,7 @@ pub(crate) fn for_image(image: &str) -> CliResult<Option<SecretBytes>> {
             .hint(format!("sign in again with `skep login -u NAME --password-stdin {host}`"))
     })?;
     if let Some(failure) = &stored.helper_failure {
-        out::note(&format!("{failure}; continuing without credentials"));
+        out::warn(warnings::no_credentials(failure));
     }
     Ok(stored.auth.to_header(host))
 }

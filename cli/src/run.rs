@@ -9,7 +9,9 @@ mod terminal;
 use std::time::Duration;
 
 use skep_api::standalone::{KEEP, LABEL, REMOVE, REMOVE_WARNING, add_mount, mount};
-use skep_api::{STACK_LABEL, Service, ServiceSpec, StandardStreams, Task, TaskCause, TaskState};
+use skep_api::{
+    Note, STACK_LABEL, Service, ServiceSpec, StandardStreams, Task, TaskCause, TaskState,
+};
 use skep_wire::pb;
 use skep_wire::task_stream::TaskStream;
 
@@ -19,7 +21,7 @@ pub(crate) use self::standalone::{Action, apply};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::interrupt::interruption;
-use crate::{args, out, progress, queries, service_calls};
+use crate::{args, out, progress, queries, service_calls, warnings};
 
 /// Docker's code for a failure to start.
 const CODE_NOT_RUN: u8 = 125;
@@ -88,14 +90,14 @@ fn spec(args: &args::Run, streams: StandardStreams) -> CliResult<ServiceSpec> {
     if args.job.waiting.detach {
         component.labels.insert(LABEL.to_owned(), if args.rm { REMOVE } else { KEEP }.to_owned());
         if args.rm {
-            out::note(&format!("WARNING: {REMOVE_WARNING}"));
+            out::warn(warnings::removed_on_stop(REMOVE_WARNING));
         }
     }
     Ok(spec)
 }
 
 /// The notice for a job with the image of a service, whose data the user may expect it to have.
-async fn missing_context(client: &Client, job: &str) -> CliResult<Option<String>> {
+async fn missing_context(client: &Client, job: &str) -> CliResult<Option<Note>> {
     let services = queries::services(client, Vec::new()).await?;
     let Some(job) = services.iter().find(|it| it.id.to_string() == job) else { return Ok(None) };
     // The same image can have several names.
@@ -106,12 +108,7 @@ async fn missing_context(client: &Client, job: &str) -> CliResult<Option<String>
     let is_app = |it: &Service| !it.spec.mode.is_job() || it.spec.labels.contains_key(STACK_LABEL);
     let users = services.iter().filter(|it| is_apart && is_app(it) && image(it) == image(job));
     let first = users.min_by_key(|it| (it.spec.mode.is_job(), &it.spec.name));
-    Ok(first.map(|it| &it.spec.name).map(|name| {
-        format!(
-            "WARNING: this job does not get the stores, variables, secrets or volumes of the \
-             service {name}; for those, use `skep service run {name} COMMAND`"
-        )
-    }))
+    Ok(first.map(|it| &it.spec.name).map(|name| warnings::job_without_data(name)))
 }
 
 /// Kills the job's tasks.

@@ -7,7 +7,8 @@ mod scale;
 
 use console::Term;
 use skep_api::{
-    Mode, OrderBy, PortConfig, PublishMode, Service, ServiceSpec, Task, TaskState, format_duration,
+    Mode, OrderBy, PortConfig, PublishMode, Service, ServiceSpec, ServiceVerdict, Task, TaskState,
+    format_duration,
 };
 use skep_wire::pb;
 
@@ -72,16 +73,11 @@ async fn wait(
 async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
     let request = filter::objects(&args.filters, &["id", "name", "label", "mode", "runtime"])?;
     let rows = client.control().list_services(request).await?.into_inner().services;
-    print_list(client, rows, args).await
+    print_list(rows, args)
 }
 
 /// Prints services as `service ls` and `stack services` do.
-pub(crate) async fn print_list(
-    client: &Client,
-    services: Vec<pb::ServiceRow>,
-    args: &ListArgs,
-) -> CliResult<()> {
-    let failing = crate::problems::failing_services(client).await?;
+pub(crate) fn print_list(services: Vec<pb::ServiceRow>, args: &ListArgs) -> CliResult<()> {
     let mut rows = Vec::with_capacity(services.len());
     for counted in services {
         let service = Service::try_from(counted.service.unwrap_or_default())?;
@@ -89,7 +85,7 @@ pub(crate) async fn print_list(
         let server = skep_api::ExternalServer::of(&service.spec);
         let image = server.map_or_else(|| image.to_owned(), |at| format!("external ({at})"));
         let mut replicas = replicas(&service, counted.running, counted.desired, counted.completed);
-        if failing.contains(&service.id.to_string()) {
+        if counted.faults.iter().any(|it| ServiceVerdict::FailingRequests == it.verdict.into()) {
             replicas += " (requests fail)";
         }
         rows.push((

@@ -6,7 +6,7 @@ use skep_wire::{pb, to_status};
 
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::out;
+use crate::{out, warnings};
 
 /// How much of the shell goes into one message of the upload.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -55,7 +55,7 @@ pub(crate) async fn supplied<T>(
             }))
         }
         outcome => {
-            out::note(&format!("warning: {message}"));
+            out::warn(warnings::condition(message));
             outcome
         }
     }

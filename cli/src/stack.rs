@@ -4,6 +4,7 @@ pub(crate) mod builds;
 mod deploy;
 mod files;
 mod front_page;
+mod given;
 mod name;
 mod obstacles;
 mod push;
@@ -15,6 +16,7 @@ pub(crate) mod starter;
 mod unapplied;
 #[cfg(feature = "node")]
 pub(crate) mod up;
+mod warnings;
 
 use std::collections::BTreeMap;
 
@@ -171,7 +173,7 @@ async fn ls(client: &Client, format: &FormatOnly) -> CliResult<()> {
     stacks.sort_by_cached_key(|(name, _)| tasks::natural(name));
     let request = pb::ListStackExpiriesRequest {};
     let expiries = client.stacks().list_stack_expiries(request).await?.into_inner();
-    expiries.warnings.iter().for_each(|warning| out::note(&format!("WARNING: {warning}")));
+    out::warnings(&expiries.warnings);
     let dates = expiries.expires_at_ns;
     // The list is the same as Docker's unless a stack expires.
     let rows = stacks.into_iter().map(|(name, services)| {
@@ -196,7 +198,7 @@ async fn services(client: &Client, args: &ListArgs, stack: &str) -> CliResult<()
         note_nothing_found(client, stack);
         return Ok(());
     }
-    service::print_list(client, found, args).await
+    service::print_list(found, args)
 }
 
 /// Shows the logs of the `selected` services, or of all.

@@ -25,7 +25,7 @@ use crate::backup_save::last_writes;
 use crate::client::Client;
 use crate::error::{CliError, CliResult, Errors};
 use crate::out::{self, Column, List, row};
-use crate::{filter, inspect, pretty};
+use crate::{filter, inspect, pretty, warnings};
 
 const COLUMNS: &[Column] = &[
     ("Name", "NAME"),
@@ -131,7 +131,7 @@ async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
     });
     let list = List { columns: COLUMNS, further: FURTHER, quiet_key: "Name", rows: rows.collect() };
     list.print(args.format.as_deref(), args.quiet)?;
-    warnings.iter().for_each(|warning| out::note(&format!("warning: {warning}")));
+    warnings.iter().for_each(|warning| out::warn(warnings::condition(warning)));
     Ok(())
 }
 
@@ -226,7 +226,7 @@ fn print_name(response: Result<tonic::Response<pb::StoreInfo>, tonic::Status>) -
 
 fn print_warnings(response: tonic::Response<pb::StoreInfo>) -> pb::StoreInfo {
     let store = response.into_inner();
-    store.warnings.iter().for_each(|warning| out::note(&format!("warning: {warning}")));
+    store.warnings.iter().for_each(|warning| out::warn(warnings::condition(warning)));
     store
 }
 

@@ -22,7 +22,7 @@ use crate::args::{Swarm, SwarmInit, SwarmUpdate};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::membership::{availability, join, leave, without_effect};
-use crate::out;
+use crate::{out, warnings};
 
 const TENANT_DOMAIN: &str = "tenant-domain";
 
@@ -80,9 +80,7 @@ fn init_request(args: SwarmInit) -> CliResult<pb::InitSwarmRequest> {
     settings::pool(&mut spec, &args.default_addr_pools, args.default_addr_pool_mask_length)?;
     without_effect(&args.place);
     if args.data_path_port.is_some() {
-        out::note(
-            "note: --data-path-port has no effect: tasks reach each other over port 7946/udp",
-        );
+        out::warn(warnings::unused_data_path_port());
     }
     Ok(pb::InitSwarmRequest {
         advertise_addr: args.place.advertise_addr.unwrap_or_default(),
@@ -118,10 +116,7 @@ async fn update(client: &Client, args: &SwarmUpdate) -> CliResult<()> {
     out::line("Swarm updated.")?;
     acme::note_if_off(args, &stored);
     if let Some(previous) = tenant_domain.filter(|old| stored.get(TENANT_DOMAIN) != Some(old)) {
-        out::note(&format!(
-            "WARNING: tenants' services with routes under {previous} are stopped until they are \
-             updated, unless the tenant has that domain in `--domains`"
-        ));
+        out::warn(warnings::earlier_tenant_domain(previous));
     }
     if spec.autolock && !cluster.spec.autolock {
         out::line(&keys::unlock_command(&keys::fetch(client).await?))?;

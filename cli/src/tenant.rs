@@ -163,7 +163,7 @@ async fn confirm_removal(client: &Client, names: Vec<String>) -> CliResult<()> {
 
 async fn put(client: &Client, request: pb::PutTenantsRequest) -> CliResult<pb::PutTenantsResponse> {
     let response = client.hosting().put_tenants(request).await?.into_inner();
-    response.warnings.iter().for_each(|warning| out::note(&format!("WARNING: {warning}")));
+    out::warnings(&response.warnings);
     Ok(response)
 }
 

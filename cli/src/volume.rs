@@ -51,7 +51,7 @@ pub(crate) async fn run(client: &Client, verb: args::Volume) -> CliResult<()> {
             out::line(&made.into_inner().name)
         }
         args::Volume::Export { output, earlier, name, .. } => {
-            let request = pb::VolumeByName { name: name.clone(), force: false };
+            let request = pb::VolumeByName { name: name.clone(), ..Default::default() };
             if !client.node().get_volume(request).await?.into_inner().used_by.is_empty() {
                 out::note(&format!(
                     "Warning: volume {name} is in use, so the archive may be inconsistent"
@@ -74,7 +74,10 @@ pub(crate) async fn run(client: &Client, verb: args::Volume) -> CliResult<()> {
         args::Volume::Rm { force, names, .. } => {
             out::for_each_name(&names.names, async |name| {
                 crate::losses::warn_of_dependents(client, pb::ResourceKind::Volume, &name).await;
-                client.node().remove_volume(pb::VolumeByName { name, force }).await
+                client
+                    .node()
+                    .remove_volume(pb::VolumeByName { name, force, with_task: false })
+                    .await
             })
             .await
         }

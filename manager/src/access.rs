@@ -8,8 +8,8 @@ use skep_api::{
     Access, AccessSpec, Caller, Digest, DockerApi, Error, ErrorCode, ErrorKind, NodeRole, Peer,
     Result, Role, Time,
 };
+use skep_manager_core::View;
 use skep_manager_core::hosting::Visitor;
-use skep_manager_core::{FEATURE_LEVEL, View};
 use skep_wire::node_call;
 
 /// The callers that may use a service or method.
@@ -54,6 +54,7 @@ enum CallerClass {
 
 use CallerClass::{Anonymous, Manager, User, Worker};
 use Role::{Admin, Config, Operator, Viewer};
+use skep_api::membership::PROTOCOL_LEVEL;
 
 /// The first rule whose path matches decides. A path without a rule is denied.
 const RULES: &[Rule] = &[
@@ -241,8 +242,9 @@ pub(crate) fn authorize(view: &View, now: Time, caller: Caller, path: &str) -> R
     // A node of any release must learn of its removal.
     if let Caller::Node(peer) = caller {
         expect_member(view, peer)?;
+        skep_manager_core::enrolment::expect_approved(view, peer.node)?;
     }
-    skep_wire::check_protocol(path).map_err(|refusal| match view.level() < FEATURE_LEVEL {
+    skep_wire::check_protocol(path).map_err(|refusal| match view.level() < PROTOCOL_LEVEL {
         // The earlier release may still lead, and only this kind sends its nodes to another manager.
         true => Error { kind: ErrorKind::Unavailable, ..refusal },
         false => refusal,

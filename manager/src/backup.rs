@@ -36,9 +36,9 @@ use crate::level::{of_snapshot, too_old};
 use crate::storage::blocking;
 
 /// The magic bytes of all backups, and of this format.
-const KIND: &[u8] = b"skep backup ";
+const KIND: &[u8] = skep_api::SecretFormat::SWARM_BACKUP.prefix.as_bytes();
 const FORM: &[u8] = b"skep backup 2\n";
-const KEY_START: &str = "SKEPBACKUP-1-";
+const KEY_START: &str = skep_api::SecretFormat::SWARM_BACKUP_KEY.prefix;
 const HEAD: RecordLocation = RecordLocation::Named("backup");
 /// The encrypted index and the numbers of parts and images.
 const HEAD_LEN: usize = OVERHEAD_LEN + 16;

@@ -7,7 +7,7 @@ use skep_manager_core::View;
 use skep_manager_core::backup::restore::{Runs, StackRestore, saved_spec};
 use skep_wire::pb;
 
-use crate::Backup;
+use crate::{Backup, warnings};
 
 impl Backup {
     /// Each stack with its secrets, and the ID of the tenant that owned it.
@@ -32,14 +32,10 @@ fn saved(view: &View, stack: &str) -> pb::BackedUpStack {
     };
     for service in view.stack_services(stack).filter(|it| saved_spec(view, it) != *it.spec) {
         let name = &service.spec.name;
-        saved.warnings.push(format!(
-            "the update of service {name} was not over, so it gets the version before that"
-        ));
+        saved.warnings.push(warnings::unfinished_update(name).into());
     }
     if view.get::<StackRestore>(stack).is_some_and(|it| it.is_saved) {
-        saved.warnings.push(format!(
-            "stack {stack} was being restored at that time, so its data may not fit its code"
-        ));
+        saved.warnings.push(warnings::unfinished_restore(stack).into());
     }
     saved
 }

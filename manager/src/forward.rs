@@ -17,7 +17,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
 use http::{HeaderName, HeaderValue};
-use skep_api::{Caller, Error, ErrorKind, Id, Node, NodeRole, Peer, Remote};
+use skep_api::{Caller, Danger, Error, ErrorKind, Id, Node, NodeRole, Peer, Remote};
 use skep_wire::to_status;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -57,6 +57,10 @@ pub(crate) struct Forward {
 #[derive(Debug, Clone, Copy)]
 struct PassedOn(Peer);
 
+/// The keys of the dangers that the caller accepts, from its header.
+#[derive(Debug, Clone)]
+pub(crate) struct Accepted(pub(crate) String);
+
 /// Identifies the caller, and refuses unauthorized calls.
 pub(crate) async fn admit(
     State(state): State<Forward>,
@@ -67,6 +71,10 @@ pub(crate) async fn admit(
         return refuse(&error);
     }
     let caller = request.extensions().get::<Caller>().copied().unwrap_or(Caller::Stranger);
+    if let Some(keys) = request.headers().get(Danger::HEADER).and_then(|it| it.to_str().ok()) {
+        let accepted = Accepted(keys.to_owned());
+        request.extensions_mut().insert(accepted);
+    }
     let path = request.uri().path().to_owned();
     let reader = state.group.reader().clone();
     if let Err(error) = authorize(&reader.view(), reader.expiry_time(), caller, &path) {

@@ -45,6 +45,7 @@ mod store_jobs;
 mod tests;
 mod timekeeper;
 mod upgrade;
+mod warnings;
 mod web_ui;
 
 pub use access::proof_of;

@@ -121,6 +121,22 @@ await page.getByRole("region", { name: "Roll-out" }).waitFor({ state: "detached"
 await inspect(page, "rolled-back");
 assert.equal(await page.locator("main :is(.why, .bad, [data-is=bad]):visible").count(), 0);
 
+console.log("a version that has rolled back by itself is marked, and cannot be chosen");
+skep("service create --name undone --stop-grace-period 1ms --update-failure-action rollback --update-monitor 0s --rollback-monitor 0s files:1 wait");
+skep("service update -d --image files:missing undone");
+await go("service/undone/history");
+await page.getByRole("row", { name: /files:missing.*the update failed and was rolled back.*failed$/ }).waitFor();
+await openTab(page, "Settings");
+await page.getByText(/^Version \d+: the update failed and was rolled back/).waitFor();
+skep("service rm undone");
+
+console.log("a service that is starting is no alarm");
+skep(`service create -d --name slow --constraint node.role==manager --stop-grace-period 1ms --label skep.depends_on=absent files:1 wait`);
+await go("service/slow");
+await page.locator(".lead [data-is=busy]", { hasText: "starting" }).waitFor();
+skep("service rm slow");
+await go("service/web");
+
 console.log("on a phone, an image's name breaks only between its parts");
 await page.setViewportSize({ width: 360, height: 740 });
 for (const address of ["images", "service/web/history"]) {

@@ -155,6 +155,14 @@ impl Daemon {
         self.skep_input(args, b"")
     }
 
+    /// Runs a command that dangers stop, and then again with their keys.
+    pub fn skep_accepting(&self, args: &[&str]) -> Result<Finished> {
+        let client = |keys| {
+            self.run(self.client().current_dir(self.dir()).env("SKEP_ACCEPT", keys).args(args))
+        };
+        client(client(String::new())?.danger_keys()?)
+    }
+
     /// Runs a client command with that as its standard input.
     pub fn skep_input(&self, args: &[&str], stdin: &[u8]) -> Result<Finished> {
         process::run(self.client().args(args), stdin, CLIENT_LIMIT)

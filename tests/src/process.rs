@@ -56,6 +56,15 @@ impl Finished {
         }
         Ok(self.stderr)
     }
+
+    /// The keys that accept the dangers which have stopped it.
+    pub fn danger_keys(&self) -> Result<String> {
+        let Some((_, rest)) = self.stderr.split_once("SKEP_ACCEPT=").filter(|_| self.code != 0)
+        else {
+            bail!("a danger should have stopped this: {self:?}");
+        };
+        Ok(rest.chars().take_while(|it| it.is_ascii_hexdigit() || *it == ',').collect())
+    }
 }
 
 /// Runs a command with this standard input and time limit.

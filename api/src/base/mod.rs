@@ -10,6 +10,7 @@ pub(crate) mod filter;
 pub(crate) mod id;
 pub(crate) mod ordering;
 pub(crate) mod secret;
+pub(crate) mod secret_format;
 pub(crate) mod spawn;
 pub(crate) mod subnet;
 pub(crate) mod text;

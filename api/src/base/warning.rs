@@ -41,6 +41,23 @@ macro_rules! warnings {
     };
 }
 
+/// The result of a check that can find both classes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[must_use]
+pub struct Warnings {
+    /// In the order in which they are shown.
+    pub notes: Vec<Note>,
+    /// In the same order.
+    pub dangers: Vec<Danger>,
+}
+
+impl Warnings {
+    /// All of them as notes. See [`Danger::into_note`].
+    pub fn into_notes(self) -> Vec<Note> {
+        self.notes.into_iter().chain(self.dangers.into_iter().map(Danger::into_note)).collect()
+    }
+}
+
 /// A warning that does not stop its command.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Note(String);
@@ -71,6 +88,9 @@ impl Danger {
     /// The label with which a client without [`SKEP_ACCEPT`] accepts the dangers of a write.
     pub const LABEL: &str = "skep.accept";
 
+    /// The header in which a client sends the value of [`SKEP_ACCEPT`].
+    pub const HEADER: &str = "skep-accept";
+
     /// Only for [`warnings!`](crate::warnings).
     #[doc(hidden)]
     pub fn declared(fact: fmt::Arguments<'_>, fix: fmt::Arguments<'_>) -> Self {
@@ -93,12 +113,17 @@ impl Danger {
         Self { key: Self::key_of(&format!("{}\n{version}", self.key)), ..self }
     }
 
+    /// The fact alone, for a rollback or for a danger that an earlier write introduced.
+    pub fn into_note(self) -> Note {
+        Note(self.fact)
+    }
+
     /// Refuses unless `accepted` has the key of each danger. Accepted ones remain as notes.
     pub fn require_accepted(dangers: Vec<Self>, accepted: &str) -> Result<Vec<Note>> {
         let is_open = |it: &&Self| !Self::keys_in(accepted).any(|key| key == it.key);
         let open = Vec::from_iter(dangers.iter().filter(is_open));
         if open.is_empty() {
-            return Ok(dangers.into_iter().map(|it| Note(it.fact)).collect());
+            return Ok(dangers.into_iter().map(Self::into_note).collect());
         }
         let facts = Vec::from_iter(open.iter().map(|it| it.fact.as_str())).join("\n");
         let mut fixes = Vec::from_iter(open.iter().map(|it| it.fix.as_str()));
@@ -125,7 +150,7 @@ impl Display for Note {
 
 impl fmt::Debug for Note {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+        fmt::Debug::fmt(&self.0, f)
     }
 }
 

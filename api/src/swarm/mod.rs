@@ -14,4 +14,5 @@ pub(crate) mod task;
 pub(crate) mod task_error;
 pub(crate) mod tenant;
 pub(crate) mod trusted_proxies;
+pub(crate) mod verdict;
 pub(crate) mod web_ui;

@@ -1,5 +1,7 @@
 //! The status of a backup, as every client shows it.
 
+use skep_api::{BackupVerdict, Grade};
+
 use crate::pb;
 
 impl pb::BackupItem {
@@ -21,16 +23,12 @@ impl pb::BackupItem {
         self.as_of_ns < Some(requested_ns) && !self.is_set_apart()
     }
 
-    /// Its status in a word, unless its lineage has a fault.
-    pub fn status_word(&self) -> &'static str {
-        match self.as_of_ns {
-            None => "Missing",
-            Some(_) if self.is_set_apart() => "Offline",
-            Some(_) if self.age_secs > self.age_limit_secs => "Overdue",
-            Some(_) if self.current => "Current",
-            Some(_) if !self.error.is_empty() => "Failing",
-            Some(_) if self.kind == "store" => "Behind",
-            Some(_) => "OK",
+    /// Its status in a word, with its grade. A fault in its `lineage` comes first.
+    pub fn status<'a>(&self, lineage: &'a [pb::LineageItem]) -> (&'a str, Grade) {
+        let verdict = BackupVerdict::from(self.verdict);
+        match self.lineage_in(lineage).filter(|it| !it.fault.is_empty()) {
+            Some(own) => (&own.fault, Grade::Bad),
+            None => (verdict.words(), verdict.grade()),
         }
     }
 }

@@ -50,7 +50,7 @@ pub use request_limits::{RequestSchema, path_of};
 pub use secrecy::{SecretOpener, SecretSealer};
 pub use serve::Handling;
 pub use status::{code_of, from_status, to_status};
-pub use user_channel::{Authorization, UserChannel, user_channel};
+pub use user_channel::{UserChannel, UserHeaders, user_channel};
 
 /// The messages and services of `proto/*.proto`, with their clients and servers.
 #[allow(

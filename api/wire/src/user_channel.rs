@@ -3,7 +3,7 @@
 //! tonic compiles each call once for every type of transport, and these three make the same calls.
 //! The type cannot be a plain [`Channel`], which has no way to add the CLI's token.
 
-use tonic::codegen::http::header::{AUTHORIZATION, HeaderValue};
+use tonic::codegen::http::HeaderMap;
 use tonic::metadata::MetadataMap;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -11,15 +11,15 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 /// A channel for a user's calls.
-pub type UserChannel = InterceptedService<Channel, Authorization>;
+pub type UserChannel = InterceptedService<Channel, UserHeaders>;
 
-/// The `authorization` header of a [`UserChannel`].
+/// The headers that every request of a [`UserChannel`] carries.
 #[derive(Clone)]
-pub struct Authorization(Option<HeaderValue>);
+pub struct UserHeaders(HeaderMap);
 
-/// Wraps `channel`, so that every request carries `authorization` if there is one.
-pub fn user_channel(channel: Channel, authorization: Option<HeaderValue>) -> UserChannel {
-    InterceptedService::new(channel, Authorization(authorization))
+/// Wraps `channel`, so that every request carries `headers`.
+pub fn user_channel(channel: Channel, headers: HeaderMap) -> UserChannel {
+    InterceptedService::new(channel, UserHeaders(headers))
 }
 
 /// Defines methods that each return a client of one service, over the type's `user_channel()`.
@@ -37,12 +37,11 @@ macro_rules! user_clients {
     )+};
 }
 
-impl Interceptor for Authorization {
+impl Interceptor for UserHeaders {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
-        let Some(value) = self.0.clone() else { return Ok(request) };
         let (metadata, extensions, message) = request.into_parts();
         let mut headers = metadata.into_headers();
-        headers.insert(AUTHORIZATION, value);
+        headers.extend(self.0.clone());
         Ok(Request::from_parts(MetadataMap::from_headers(headers), extensions, message))
     }
 }

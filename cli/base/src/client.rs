@@ -4,10 +4,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use http::HeaderValue;
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, HeaderName};
 use http_body_util::{BodyExt, Empty};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
+use skep_api::Danger;
 use skep_wire::node_call::NodeTarget;
 use skep_wire::pb::local_node_client::LocalNodeClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
@@ -169,7 +170,11 @@ impl Client {
     }
 
     fn user_channel(&self) -> UserChannel {
-        skep_wire::user_channel(self.channel.clone(), self.token.0.clone())
+        let accepted = std::env::var(skep_api::variables::SKEP_ACCEPT).ok();
+        let accepted = accepted.and_then(|keys| keys.parse().ok());
+        let accepted = accepted.map(|keys| (HeaderName::from_static(Danger::HEADER), keys));
+        let token = self.token.0.clone().map(|value| (AUTHORIZATION, value));
+        skep_wire::user_channel(self.channel.clone(), token.into_iter().chain(accepted).collect())
     }
 
     /// Reports clearly if no daemon is running. Every command calls this first, because transport

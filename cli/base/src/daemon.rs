@@ -22,7 +22,7 @@ use tracing_subscriber::filter::Targets;
 use crate::args::{Connect, Daemon, ProxyFlags};
 use crate::client::Address;
 use crate::error::{CliError, CliResult};
-use crate::out;
+use crate::{out, warnings};
 
 /// The keys of a settings file: the flags' names. A flag that is given wins; lists add up.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -132,9 +132,7 @@ pub fn run(edition: Edition, connect: &Connect, args: Daemon) -> CliResult<()> {
     if let Err(error) = selected
         && !args.validate
     {
-        out::note(&format!(
-            "WARNING: the installed binary runs instead of a later release: {error}"
-        ));
+        out::warn(warnings::installed_binary(error));
     }
     start(edition, connect, args).inspect_err(|error| {
         let hint = error.hint.as_ref().map(|hint| format!(" ({hint})")).unwrap_or_default();

@@ -17,3 +17,4 @@ pub mod relay;
 pub mod restart;
 mod ssh;
 mod tls;
+mod warnings;

@@ -5,7 +5,7 @@ use skep_wire::pb;
 use crate::args::{AddressFlags, SwarmJoin};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::out;
+use crate::{out, warnings};
 
 pub async fn join(client: &Client, args: SwarmJoin) -> CliResult<()> {
     let request = join_request(args)?;
@@ -31,10 +31,7 @@ pub fn join_request(args: SwarmJoin) -> CliResult<pb::JoinSwarmRequest> {
 /// Warns about Docker flags that are accepted without effect.
 pub fn without_effect(place: &AddressFlags) {
     if place.data_path_addr.is_some() {
-        out::note(
-            "note: --data-path-addr has no effect: tasks reach each other at --advertise-addr, over \
-             port 7946/udp",
-        );
+        out::warn(warnings::unused_data_path_addr());
     }
 }
 

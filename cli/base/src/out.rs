@@ -47,7 +47,7 @@ pub fn stop_at(dangers: impl IntoIterator<Item = Danger>) -> skep_api::Result<()
 /// Prints the warnings of a response.
 pub fn warnings(warnings: &[String]) {
     for warning in warnings {
-        note(&format!("WARNING: {warning}"));
+        warn(crate::warnings::condition(warning));
     }
 }
 

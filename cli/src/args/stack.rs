@@ -10,7 +10,7 @@ pub(crate) enum Stack {
     /// Create or update a stack from compose files and wait for it to converge
     ///
     /// Exit codes: 0 converged; 1 rejected, nothing changed; 2 applied, but a service failed or was
-    /// rolled back; 124 timed out.
+    /// rolled back; 4 nodes wait for their update windows; 124 timed out.
     #[command(visible_alias = "up")]
     Deploy(Box<StackDeploy>),
     /// Print the resolved compose file, or the configuration of a deployed stack

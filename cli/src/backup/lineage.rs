@@ -7,7 +7,7 @@ use tonic::{Code, Status};
 
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::out;
+use crate::{out, warnings};
 
 pub(super) async fn accept(client: &Client, name: &str) -> CliResult<()> {
     send_acceptance(client, name.to_owned(), false).await?;
@@ -23,10 +23,7 @@ pub(crate) async fn settle(client: &Client, name: String) {
     if let Err(error) = send_acceptance(client, name.clone(), true).await
         && !matches!(error.code(), Code::FailedPrecondition | Code::PermissionDenied)
     {
-        out::note(&format!(
-            "warning: {}; if `skep backup status` shows a branch, run `skep backup accept {name}`",
-            CliError::from(error).message
-        ));
+        out::warn(warnings::possible_branch(CliError::from(error).message, name));
     }
 }
 
@@ -40,7 +37,7 @@ pub(super) async fn record_proofs(client: &Client, snapshots: BTreeMap<String, b
     let request = pb::RecordProofsRequest { snapshots };
     if let Err(error) = client.backups().record_proofs(request).await {
         let why = CliError::from(error).message;
-        out::note(&format!("warning: the swarm has not recorded this check: {why}"));
+        out::warn(warnings::unrecorded_check(why));
     }
 }
 

@@ -11,7 +11,7 @@ use crate::backup_source::{Source, not_found};
 use crate::client::Client;
 use crate::error::CliResult;
 use crate::out::{self, Column, List, row};
-use crate::{ago, node_api};
+use crate::{ago, node_api, warnings};
 
 const COLUMNS: &[Column] =
     &[("Kind", "KIND"), ("Name", "NAME"), ("From", "FROM"), ("To", "TO"), ("Age", "NEWEST")];
@@ -66,7 +66,7 @@ async fn spans(source: &Source, args: &BackupList) -> CliResult<Spans> {
                         spans.entry(("stack", stack.stack)).or_default().push(span);
                     }
                 }
-                Err(error) => out::note(&format!("warning: {error}")),
+                Err(error) => out::warn(warnings::condition(error)),
             }
         }
         if !is_wanted(&name) {
@@ -78,7 +78,7 @@ async fn spans(source: &Source, args: &BackupList) -> CliResult<Spans> {
             let (times, gap) = source.log_times(set, snapshot).await?;
             span.1 = times.last().copied().unwrap_or(span.1);
             if let Some(gap) = gap {
-                out::note(&format!("warning: store {name}: {}", gap.message));
+                out::warn(warnings::store_gap(name, &gap.message));
             }
         }
         known.push(span);

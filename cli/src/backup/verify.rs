@@ -16,14 +16,14 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::store::temporary_directory;
 use crate::transfer::blocking;
-use crate::{node_api, out};
+use crate::{node_api, out, warnings};
 
 /// Checks again after each `pause`, whatever the outcome. The status shows it.
 pub(super) async fn repeat(client: &Client, key_file: &Path, pause: Duration) -> CliResult<()> {
     read_key(key_file)?;
     loop {
         if let Err(error) = Box::pin(run(client, key_file)).await {
-            out::note(&format!("warning: {error}"));
+            out::warn(warnings::condition(error));
         }
         tokio::time::sleep(pause).await;
     }

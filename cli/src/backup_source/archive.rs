@@ -9,7 +9,7 @@ use skep_backup::layout::Snapshot;
 use skep_backup::volume::{Decoder, TrailerReader};
 
 use super::{Named, Object, Source, unreadable};
-use crate::out;
+use crate::{out, warnings};
 
 /// A volume's backup that has not been opened.
 pub(crate) struct Archive {
@@ -105,7 +105,7 @@ impl Read for Reported {
             && let Some(trailer) = self.0.take_trailer().filter(|it| it.flaws.count > 0)
         {
             let (volume, flaws) = (trailer.volume, trailer.flaws);
-            out::note(&format!("warning: in this backup of volume {volume}, {flaws}"));
+            out::warn(warnings::flawed_volume(volume, flaws));
         }
         Ok(count)
     }

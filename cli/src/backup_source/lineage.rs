@@ -7,7 +7,7 @@ use skep_backup::{Catalog, Manifest};
 
 use super::Source;
 use crate::error::{CliError, CliResult};
-use crate::out;
+use crate::{out, warnings};
 
 impl Source {
     /// Adds the branches that began after the set's manifest was stored.
@@ -102,7 +102,7 @@ impl Source {
         if matches!(choice, Choice::Refuse(_)) {
             return Err(CliError::new(message).hint("to restore the later data, add `--to now`"));
         }
-        out::note(&format!("warning: this backup is of the later data: {message}"));
+        out::warn(warnings::later_data(message));
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use skep_backup::{Catalog, Manifest};
 
 use super::{Source, with_age};
 use crate::error::CliResult;
-use crate::out;
+use crate::{out, warnings};
 
 /// A manifest lists names: 200 bytes for each of a million objects.
 const MANIFEST_BYTES_MAX: usize = 200 << 20;
@@ -23,25 +23,19 @@ impl Source {
             };
             match manifest {
                 Ok(manifest) => self.manifests.extend(manifest.map(|it| (set.clone(), it))),
-                Err(error) => out::note(&format!(
-                    "warning: cannot tell whether backup set {set} is complete: {error}"
-                )),
+                Err(error) => out::warn(warnings::unreadable_manifest(&set, error)),
             }
             let catalog = Catalog::parse(&set, &self.origin.list(layout::snapshots(&set)).await?);
             if let lost @ [.., last] = self.lost(&set, &catalog).as_slice() {
                 let (count, name) = (lost.len(), last.name(&set));
-                out::note(&format!(
-                    "warning: the target has lost {count} of its snapshots, such as {name}"
-                ));
+                out::warn(warnings::lost_snapshots(count, name));
                 for newest in catalog.all().filter_map(|series| series.last()) {
                     let is_newer = |it: &&Snapshot| {
                         it.subject == newest.subject && it.ordinal > newest.ordinal
                     };
                     if let Some(gone) = lost.iter().find(is_newer) {
                         let (name, time) = (gone.name(&set), with_age(newest.time));
-                        out::note(&format!(
-                            "warning: {name} is lost; the newest remaining snapshot is from {time}"
-                        ));
+                        out::warn(warnings::lost_newest(name, time));
                     }
                 }
             }

@@ -1,10 +1,11 @@
 //! When a node was last seen, and whether its certificate has expired.
 
 use serde_json::{Map, Value};
-use skep_api::{Node, NodeState, Time};
+use skep_api::{Node, NodeState, Note, Time};
 
 use crate::ago::{ago, now};
 use crate::out::row;
+use crate::warnings;
 
 pub(super) fn fields(node: &Node) -> Map<String, Value> {
     let seen = match node.description.last_seen {
@@ -24,7 +25,7 @@ pub(super) fn expired_at(node: &Node) -> Option<Time> {
     expiry.filter(|date| *date <= now() && node.status.state != NodeState::Ready)
 }
 
-pub(super) fn warning(node: &Node) -> Option<String> {
+pub(super) fn warning(node: &Node) -> Option<Note> {
     let (name, when, id) = (&node.description.hostname, ago(expired_at(node)?), node.id);
-    Some(format!("warning: {name}: its certificate expired {when}; run `skep node readmit {id}`"))
+    Some(warnings::expired_certificate(name, when, id))
 }

@@ -14,7 +14,7 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out::{self, Column, List, row};
 use crate::tasks::natural;
-use crate::{filter, queries};
+use crate::{filter, queries, warnings};
 
 const COLUMNS: &[Column] = &[
     ("ID", "ID"),
@@ -115,7 +115,7 @@ fn print_notes(nodes: &[Node], args: &ListArgs, is_table: bool) {
     for node in nodes.iter().filter(|node| {
         is_table && node.status.state == NodeState::Ready && !node.status.message.is_empty()
     }) {
-        out::note(&format!("note: {}: {}", node.description.hostname, node.status.message));
+        out::warn(warnings::node_status(&node.description.hostname, &node.status.message));
     }
     for node in nodes.iter().filter(|_| is_table) {
         if let Some(warning) = dates::warning(node) {
@@ -123,7 +123,7 @@ fn print_notes(nodes: &[Node], args: &ListArgs, is_table: bool) {
         }
         for condition in node.conditions() {
             let name = &node.description.hostname;
-            out::note(&format!("warning: {name}: its {condition}; {}", condition.remedy()));
+            out::warn(warnings::node_condition(name, condition, condition.remedy()));
         }
     }
     // A filter may have left out the managers.

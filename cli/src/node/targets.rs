@@ -8,8 +8,8 @@ use skep_wire::pb;
 use crate::client::Client;
 use crate::error::CliResult;
 use crate::out::{self, Column, List, row};
-use crate::queries;
 use crate::tasks::natural;
+use crate::{queries, warnings};
 
 const COLUMNS: &[Column] = &[
     ("Node", "NODE"),
@@ -61,7 +61,7 @@ pub(super) async fn pin(
     let request =
         pb::PinNodeRequest { revision: to.clone(), ..request(client, node, stack).await? };
     let pinned = client.operations().pin_node(request).await?.into_inner();
-    pinned.warnings.iter().for_each(|text| out::note(&format!("warning: {text}")));
+    pinned.warnings.iter().for_each(|text| out::warn(warnings::condition(text)));
     out::line(&format!("Pinned on {node}: {}", pinned.services.join(", ")))?;
     if to.is_some() {
         out::note(&format!("`skep node targets {node}` shows when the node runs that revision"));

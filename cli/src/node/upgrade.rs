@@ -1,30 +1,28 @@
 //! Finds nodes without a compiler that no manager's own compiler serves.
 
-use skep_api::NodeDescription;
+use skep_api::{NodeDescription, Note};
+
+use crate::warnings;
 
 /// What `node ls` says about `node`, if it needs an upgrade.
-pub(super) fn warning(node: &NodeDescription, managers: &[&NodeDescription]) -> Option<String> {
+pub(super) fn warning(node: &NodeDescription, managers: &[&NodeDescription]) -> Option<Note> {
     if node.engine.has_compiler() == Some(true)
         || managers.iter().any(|manager| manager.engine.compiles_for(&node.engine))
     {
         return None;
     }
     if managers.iter().any(|manager| manager.engine.keeps_compiler_for(&node.engine)) {
-        return Some(format!(
-            "WARNING: node {} (wasmtime {}) depends on the compiler of another release, which gets \
-             no security fixes. Upgrade it to the managers' version of Skep.",
+        return Some(warnings::kept_compiler(
             node.hostname.escape_debug(),
             node.engine.wasmtime_version().escape_debug(),
         ));
     }
     let condition =
         if node.engine.has_compiler().is_none() { " unless it has its own compiler" } else { "" };
-    Some(format!(
-        "WARNING: no manager can compile for node {} (wasmtime {}). Its tasks keep running, but it \
-         cannot start new images{condition}. Upgrade it to the managers' version of Skep, and run \
-         the default build on a manager.",
+    Some(warnings::no_compiler(
         node.hostname.escape_debug(),
         node.engine.wasmtime_version().escape_debug(),
+        condition,
     ))
 }
 

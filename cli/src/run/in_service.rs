@@ -139,9 +139,7 @@ async fn open(client: &Client, start: pb::CommandStart) -> tonic::Result<(Call, 
     let mut from = client.tasks().run_command(sent).await?.into_inner();
     let created = from.message().await?;
     let created = created.ok_or_else(|| tonic::Status::unavailable(disconnected().message))?;
-    for warning in &created.warnings {
-        out::note(&format!("WARNING: {warning}"));
-    }
+    out::warnings(&created.warnings);
     Ok((Call { to, from }, created.id))
 }
 

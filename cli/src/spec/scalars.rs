@@ -8,7 +8,7 @@ use skep_api::{
 use super::{duration, health, rollout, words};
 use crate::args::{Options, Restart, ServiceScalars};
 use crate::error::{CliError, CliResult};
-use crate::{flags, out};
+use crate::{flags, out, warnings};
 
 /// Applies only the given flags.
 pub(super) fn change(spec: &mut ServiceSpec, args: &ServiceScalars) -> CliResult<()> {
@@ -33,6 +33,13 @@ pub(super) fn change(spec: &mut ServiceSpec, args: &ServiceScalars) -> CliResult
     if let Some(name) = args.log_driver.as_deref().filter(|name| !name.is_empty()) {
         let options = flags::labels(&args.log_opts);
         spec.task.log_driver = Some(LogDriver { name: name.to_owned(), options });
+    } else if !args.log_opts.is_empty() {
+        let default = || LogDriver { name: "json-file".to_owned(), options: Default::default() };
+        spec.task
+            .log_driver
+            .get_or_insert_with(default)
+            .options
+            .extend(flags::labels(&args.log_opts));
     }
     if let Some(mode) = &args.endpoint_mode {
         spec.endpoint.mode = endpoint_mode(mode)?;
@@ -51,10 +58,7 @@ fn component(spec: &mut ServiceSpec, args: &ServiceScalars) -> CliResult<()> {
         component.stop_grace_period = Some(duration("--stop-grace-period", grace)?);
     }
     if args.stop_signal.is_some() {
-        out::note(
-            "--stop-signal has no effect: Skep stops a task by closing its listeners, then \
-             kills it after --stop-grace-period",
-        );
+        out::warn(warnings::unused_stop_signal());
     }
     if let Some(dir) = &args.workdir {
         component.dir.clone_from(dir);

@@ -8,6 +8,7 @@ mod images_from;
 mod overlap;
 
 use std::path::Path;
+use std::time::Duration;
 
 use skep_compose::{Compat, Interpolation, Warning, discover};
 use skep_wire::pb;
@@ -17,11 +18,15 @@ use super::files::{self, Found};
 use super::front_page::FrontPages;
 use super::obstacles::Survey;
 use super::{check_name, list_services, print_actions, revisions, rollback};
-use crate::args::StackDeploy;
+use crate::args::{StackDeploy, Waiting};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
+use crate::interrupt::CODE_INTERRUPTED;
 use crate::progress::{self, After};
 use crate::{losses, out, registry_auth};
+
+/// How long the rollback after a deploy with `--timeout` is awaited, if that timeout is shorter.
+const UNDO_WAIT_MIN: Duration = Duration::from_secs(60);
 
 pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
     refuse_file(args)?;
@@ -48,13 +53,20 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
     }
     let survey = survey(client, args, &stack);
     Box::pin(survey.check(&mut found)).await?;
+    Box::pin(super::given::check(client, &found, &stack, args.prune, Vec::new())).await?;
     Box::pin(prepare_images(client, args, &mut found, &stack)).await?;
     for warning in &found.loaded.warnings {
         out::note(warning.to_string().trim_end_matches('\n'));
     }
     let pages = Box::pin(FrontPages::before_deploy(client, &found, &stack)).await?;
-    let request =
-        pb::DeployStackRequest { expires, commit, message, base, ..request(args, &found, &stack)? };
+    let request = pb::DeployStackRequest {
+        expires,
+        expiry_lasts: args.expires.is_some(),
+        commit,
+        message,
+        base,
+        ..request(args, &found, &stack)?
+    };
     let done = Box::pin(send(client, request)).await;
     if args.dry_run {
         builds::remove_trial_images(client, &found.built).await;
@@ -119,18 +131,30 @@ async fn wait(
     actions: &[pb::Action],
 ) -> CliResult<()> {
     let waited = progress::wait_for_actions(client, actions, After::Change, args.waiting).await;
+    let code = waited.as_ref().err().map(|error| error.code);
+    if code == Some(CODE_INTERRUPTED) {
+        return waited;
+    }
+    let has_failed = code.is_some_and(|code| code != progress::CODE_WAITING);
     // A timeout must not wait for the managers, but a rollback would undo the other deploy.
-    let is_late = waited.as_ref().is_err_and(|error| error.code == progress::CODE_TIMEOUT);
-    if !args.waiting.detach && (!is_late || args.rollback_on_failure) {
-        overlap::check(client, stack, actions, waited.is_err()).await?;
+    if !args.waiting.detach && (code != Some(progress::CODE_TIMEOUT) || args.rollback_on_failure) {
+        overlap::check(client, stack, actions, has_failed).await?;
     }
     match waited {
-        Err(error) if args.rollback_on_failure => {
-            rollback::undo(client, stack, actions)
+        Err(error) if has_failed && args.rollback_on_failure => {
+            let returning = rollback::undo(client, stack, actions)
                 .await
                 .inspect_err(|_| error.print())
                 .map_err(|failed| failed.code(error.code))?;
-            let message = format!("stack {stack} was rolled back: {}", error.message);
+            let limit = args.waiting.timeout.filter(|it| !it.is_zero());
+            let timeout = limit.map(|it| it.max(UNDO_WAIT_MIN));
+            let waiting = Waiting { timeout, quiet: true, detach: false };
+            let back = progress::wait_for_actions(client, &returning, After::Rollback, waiting);
+            let outcome = match Box::pin(back).await.inspect_err(CliError::print) {
+                Ok(()) => "was rolled back",
+                Err(_) => "has not completed its rollback",
+            };
+            let message = format!("stack {stack} {outcome}: {}", error.message);
             let hint = error.hint.map(|hint| hint_after_undo(hint, actions));
             Err(CliError { message, hint, ..error })
         }

@@ -43,7 +43,7 @@ pub(super) async fn run(client: &Client, stacks: &[String], detach: bool) -> Cli
                         ended = Box::pin(ended) => ended?,
                         _ = tokio::signal::ctrl_c() => {
                             out::note("Operation continuing in background.");
-                            return Ok(());
+                            return Err(crate::error::CliError::silent(crate::interrupt::CODE_INTERRUPTED));
                         }
                     }
                 }

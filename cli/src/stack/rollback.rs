@@ -1,10 +1,7 @@
 //! `stack rollback` and `stack deploy --rollback-on-failure`.
 
-use std::time::Duration;
-
 use skep_api::{Service, UpdateState};
 use skep_wire::pb;
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::{list_services, nothing_found, revisions};
 use crate::args::StackRollback;
@@ -12,7 +9,7 @@ use crate::client::Client;
 use crate::error::CliResult;
 use crate::objects::print_dry_run;
 use crate::progress::{self, After};
-use crate::{losses, out};
+use crate::{losses, out, warnings};
 
 /// Returns every service to a revision, by default the last different one that worked.
 pub(super) async fn run(client: &Client, stack: &str, args: &StackRollback) -> CliResult<()> {
@@ -39,26 +36,21 @@ pub(super) async fn run(client: &Client, stack: &str, args: &StackRollback) -> C
         out::note(&format!("no service of stack {stack} has to change for revision {}", done.id));
     }
     print(&done.actions)?;
-    let interrupts = signal(SignalKind::interrupt());
     progress::wait_for_actions(client, &done.actions, After::Rollback, args.waiting).await?;
-    // Ctrl-C ends the wait without an error, and the user has not seen the outcome.
-    if let Ok(mut interrupts) = interrupts
-        && tokio::time::timeout(Duration::ZERO, interrupts.recv()).await.is_ok()
-    {
-        return Ok(());
-    }
     let confirmed = client.stacks().confirm_rollback(pb::ByName { name: stack.to_owned() }).await;
     if let Err(status) = confirmed {
-        out::note(&format!(
-            "warning: the next `skep stack rollback` may repeat this one: {}",
-            status.message()
-        ));
+        out::warn(warnings::unconfirmed_rollback(status.message()));
     }
     Ok(())
 }
 
-/// Undoes what the `actions` of a deploy did to services.
-pub(super) async fn undo(client: &Client, stack: &str, actions: &[pb::Action]) -> CliResult<()> {
+/// Undoes what the `actions` of a deploy did to services. Returns the actions of those that go back.
+pub(super) async fn undo(
+    client: &Client,
+    stack: &str,
+    actions: &[pb::Action],
+) -> CliResult<Vec<pb::Action>> {
+    let mut returning = Vec::new();
     let services = list_services(client, stack).await?;
     let pruned =
         client.stacks().list_pruned_services(pb::ByName { name: stack.to_owned() }).await?;
@@ -76,7 +68,9 @@ pub(super) async fn undo(client: &Client, stack: &str, actions: &[pb::Action]) -
                 action.name
             )),
             _ if action.changes.is_empty() => {}
-            _ if services.iter().any(|s| is_it(s) && is_rolled_back(s)) => {}
+            _ if services.iter().any(|s| is_it(s) && is_rolled_back(s)) => {
+                returning.push(action.clone())
+            }
             _ if services.iter().any(|s| is_it(s) && s.spec.options().runs_before_update) => {}
             _ => request.targets.push(target),
         }
@@ -91,7 +85,8 @@ pub(super) async fn undo(client: &Client, stack: &str, actions: &[pb::Action]) -
     );
     let done = Box::pin(sent).await?;
     done.warnings.iter().for_each(|warning| out::note(warning));
-    print(&done.actions)
+    print(&done.actions)?;
+    Ok([returning, done.actions].concat())
 }
 
 /// Whether the service's own failure action was faster.

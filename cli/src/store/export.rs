@@ -16,7 +16,7 @@ use tonic::Streaming;
 use super::unusable;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::{node_api, out, output_file};
+use crate::{node_api, out, output_file, warnings};
 
 /// What happens if the export could not be imported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub(super) async fn run(
     let checked = download(client, name, scratch.path()).await?;
     match (checked, check) {
         (Ok(()), _) => {}
-        (Err(error), Check::Warn) => out::note(&format!("warning: {error}")),
+        (Err(error), Check::Warn) => out::warn(warnings::condition(error)),
         (Err(error), Check::Fail) => {
             return Err(CliError::new(error.message).hint(
                 "nothing was written; add `--no-check` to save the data for `sqlite3 FILE .recover`",
@@ -79,10 +79,9 @@ pub(crate) async fn pack_unchecked(directory: &Path) -> CliResult<PathBuf> {
         Err(error) => (Err(error), ", and may lack the key-value data"),
     };
     match packed {
-        Err(error) if node_api::HAS_SQLITE && file.exists() => out::note(&format!(
-            "warning: {}; the file is for `sqlite3 FILE .recover`{loss}",
-            error.message
-        )),
+        Err(error) if node_api::HAS_SQLITE && file.exists() => {
+            out::warn(warnings::damaged_export(&error.message, loss))
+        }
         packed => packed?,
     }
     Ok(file)
@@ -113,7 +112,7 @@ async fn download(
     let path = directory.join(StoreFile::Sql.name());
     if !node_api::HAS_SQLITE {
         download_file(client, request, directory).await?;
-        out::note("The export was not checked, because this client-only build has no SQLite");
+        out::warn(warnings::unchecked_export());
         return Ok(Ok(()));
     }
     let pages = client.stores().export_store_pages(request).await?;

@@ -7,7 +7,7 @@ use rustls::pki_types::pem::PemObject;
 
 use crate::args::SwarmUpdate;
 use crate::error::{CliError, CliResult};
-use crate::{out, user_file};
+use crate::{out, user_file, warnings};
 
 /// The settings that the flags change.
 pub(super) fn settings(args: &SwarmUpdate) -> CliResult<impl Iterator<Item = (String, String)>> {
@@ -32,11 +32,11 @@ pub(super) fn note_if_off(args: &SwarmUpdate, stored: &BTreeMap<String, String>)
         [&args.acme_email, &args.acme_ca, &args.acme_eab_kid].into_iter().any(is_set)
             || (args.acme_dns.is_some() && !is_off("acme-dns"));
     if is_off("acme-directory") && needs_server {
-        out::note("note: ACME is off until you set --acme-directory, for example to letsencrypt");
+        out::warn(warnings::acme_off());
     }
     let has_resolver = args.acme_dns_resolver.is_some() && !is_off("acme-dns-resolver");
     if is_off("acme-dns") && (is_set(&args.acme_dns_key) || has_resolver) {
-        out::note("note: DNS-01 is off until you set --acme-dns");
+        out::warn(warnings::dns_off());
     }
 }
 

@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use skep_api::Note;
 use skep_wire::pb;
 use tonic::Streaming;
 
@@ -12,23 +13,14 @@ use super::keys;
 use crate::args::{Backup, SwarmInit};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::out;
+use crate::{out, warnings};
 
 /// The upload chunk size: a quarter of the message limit.
 const PIECE_BYTES: usize = 1 << 20;
 
 /// The note of a restore that cannot read the swarm's newest state.
-pub(crate) fn revocations_unknown(keeps_credentials: bool) -> &'static str {
-    if keeps_credentials {
-        "warning: credentials, workers' join tokens, lent keys and nodes that were revoked after \
-         this backup are valid again\nhint: review `skep access ls`, `skep swarm token ls`, `skep \
-         node ls` and `skep invite ls`, whose links are closed"
-    } else {
-        "warning: the backup cannot tell what was revoked after it, so credentials and join tokens \
-         are revoked, lent keys are suspended, and invitations are closed\nhint: create new ones, \
-         or leave the swarm and restore it with --keep-credentials; check `skep node ls` for nodes \
-         that you had removed"
-    }
+pub(crate) fn revocations_unknown(keeps_credentials: bool) -> Note {
+    if keeps_credentials { warnings::kept_credentials() } else { warnings::revoked_credentials() }
 }
 
 /// Writes a backup. An existing file is never replaced: it may be the one that is needed.
@@ -87,11 +79,7 @@ fn report(args: &Backup, first: &pb::BackupChunk, bytes: u64) -> CliResult<()> {
         ))?;
     }
     if !first.images.is_empty() {
-        out::note(&format!(
-            "note: the backup omits these images because no manager has them: {}\nhint: load \
-             them again, then create another backup",
-            first.images.join(", ")
-        ));
+        out::warn(warnings::omitted_images(first.images.join(", ")));
     }
     Ok(())
 }
@@ -125,7 +113,7 @@ pub(super) async fn restore(client: &Client, path: &Path, args: &SwarmInit) -> C
              add new ones with `skep swarm join-token manager`.",
         done.node_id
     ))?;
-    out::note(revocations_unknown(args.keep_credentials));
+    out::warn(revocations_unknown(args.keep_credentials));
     print_backup_target(client).await
 }
 
@@ -135,18 +123,14 @@ pub(crate) async fn print_backup_target(client: &Client) -> CliResult<()> {
     let status = client.backups().get_backup_status(request).await;
     match status.map(tonic::Response::into_inner) {
         Ok(pb::BackupStatus { enabled: true, target, error, .. }) if !error.is_empty() => {
-            out::note(&format!("warning: backups to {target} are enabled, but fail: {error}"));
+            out::warn(warnings::failing_backups(target, error));
         }
         Ok(pb::BackupStatus { enabled: true, target, set, .. }) => {
             out::line(&format!("Backups continue to {target}, in the new set {set}."))?;
         }
         Ok(status) if status.target.is_empty() => {}
-        Ok(status) => out::note(&format!(
-            "warning: this swarm is not backed up until you run `skep backup enable`; it writes \
-             nothing to {}, which this command did not name",
-            status.target
-        )),
-        Err(_) => out::note("warning: cannot tell if backups continue; run `skep backup status`"),
+        Ok(status) => out::warn(warnings::paused_backups(&status.target)),
+        Err(_) => out::warn(warnings::unknown_backups()),
     }
     Ok(())
 }

@@ -63,7 +63,7 @@ pub(super) async fn run(client: &Client, args: &Ca) -> CliResult<()> {
         _ = tokio::signal::ctrl_c() => {
             out::note("Operation continuing in background.");
             out::note("Use `skep swarm ca` to see which nodes the root rotation waits for.");
-            Ok(())
+            Err(crate::error::CliError::silent(crate::interrupt::CODE_INTERRUPTED))
         }
     }
 }

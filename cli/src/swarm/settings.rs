@@ -8,7 +8,7 @@ use skep_api::{ClusterSpec, Compat, parse_duration};
 
 use crate::args::{Settings, SwarmUpdate};
 use crate::error::{CliError, CliResult};
-use crate::out;
+use crate::{out, warnings};
 
 /// Applies only the given flags.
 pub(super) fn change(
@@ -45,7 +45,7 @@ pub(super) fn change(
         spec.autolock = autolock;
     }
     if args.max_snapshots.is_some_and(|snapshots| snapshots > 0) {
-        out::note("note: --max-snapshots has no effect: a manager keeps its newest snapshot");
+        out::warn(warnings::unused_max_snapshots());
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use skep_wire::pb;
 use super::show;
 use crate::client::{Address, Client};
 use crate::error::CliResult;
-use crate::out;
+use crate::{out, warnings};
 
 /// Prints the instructions as a shell script, which the tenant can paste or source.
 pub(super) async fn print(client: &Client, tenant: &pb::Tenant, token: &str) -> CliResult<()> {
@@ -40,10 +40,7 @@ pub(super) async fn environment(client: &Client) -> String {
         return host
             + "\nexport SKEP_TLS_CA_CERT=\"$PWD/ca.pem\" # a copy of the daemon's CA certificate";
     }
-    out::note(
-        "WARNING: a user of this address is an administrator when they omit the token. For untrusted \
-         tenants, start the daemon with -H tcp://0.0.0.0:2376 --tlscacert --tlscert --tlskey.",
-    );
+    out::warn(warnings::local_address());
     host
 }
 

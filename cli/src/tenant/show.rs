@@ -57,7 +57,7 @@ pub(super) async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
     }
     let listed = client.hosting().list_tenants(pb::ListTenantsRequest::default()).await?;
     let pb::ListTenantsResponse { mut tenants, warnings } = listed.into_inner();
-    warnings.iter().for_each(|warning| out::note(&format!("WARNING: {warning}")));
+    out::warnings(&warnings);
     tenants.retain(|of| names.is_empty() || names.iter().any(|name| of.name.starts_with(name)));
     tenants.retain(|of| states.is_empty() || states.contains(&of.state.as_str()));
     let rows = tenants.iter().map(|tenant| {

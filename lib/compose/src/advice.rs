@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use skep_api::excerpt;
+use skep_api::{Note, excerpt};
 
 use crate::load::{load_as, with_env_files};
 use crate::schema::nearest;
 use crate::{
     Compat, Dialect, Interpolation, Loaded, Options, Project, ReadFile, Service, SourceFile,
-    Warning, parse,
+    Warning, parse, warnings,
 };
 
 /// How many names a warning lists.
@@ -34,7 +34,7 @@ pub fn advise(
     let awaited = project.migrations();
     for (name, service) in &project.services {
         let found = about_service(project, service, awaited.contains(name.as_str()));
-        notices.extend(found.into_iter().map(|text| format!("service {name}: {text}")));
+        notices.extend(found.into_iter().map(|text| warnings::of_service(name, text)));
     }
     // The notices say more about this key.
     loaded.warnings.retain_mut(|warning| {
@@ -45,30 +45,26 @@ pub fn advise(
     loaded.warnings.extend(notices.into_iter().map(Warning::Notice));
 }
 
-fn about_service(project: &Project, service: &Service, is_migration: bool) -> Vec<String> {
+fn about_service(project: &Project, service: &Service, is_migration: bool) -> Vec<Note> {
     let mut found = Vec::new();
     if service.deploy.restart_policy.is_some() && !service.restart.is_empty() {
-        found.push("`restart` has no effect, because `deploy.restart_policy` is set".to_owned());
+        found.push(warnings::overridden_restart());
     }
     for need in service.depends_on.0.iter().filter(|it| !project.services.contains_key(&it.service))
     {
         let near = nearest(&need.service, project.services.keys().map(String::as_str));
         let near = near.map(|name| format!("; did you mean `{name}`?")).unwrap_or_default();
         let name = excerpt(&need.service);
-        found.push(format!("waits for `{name}`, which is not a service of this file{near}"));
+        found.push(warnings::unknown_dependency(name, near));
     }
     for key in service.extensions.0.keys().filter(|key| *key != "x-skep") {
         if key.len() < 10 && skep_api::edit_distance(&key.to_lowercase(), "x-skep") <= 1 {
-            found.push(format!("`{key}` has no effect; did you mean `x-skep`?"));
+            found.push(warnings::misspelt_extension(key));
         }
     }
     let flag = service.extensions.0.get("x-skep").map(|options| &options["before_update"]);
     if !is_migration && flag.is_some_and(|flag| *flag == true || *flag == "true") {
-        found.push(
-            "`before_update` has no effect until another service depends on this one with \
-             `condition: service_completed_successfully`"
-                .to_owned(),
-        );
+        found.push(warnings::unused_before_update());
     }
     found
 }
@@ -79,18 +75,13 @@ fn other_reading(
     files: &[SourceFile<'_>],
     options: &Options,
     read_file: &dyn ReadFile,
-) -> Option<String> {
+) -> Option<Note> {
     if loaded.dialect != Dialect::Swarm {
         return None;
     }
     let options = Options { compat: Compat::Spec, ..options.clone() };
     let other = load_as(Dialect::Spec, files, &options, read_file).ok()?;
-    Some(format!(
-        "The file is read as by `docker stack deploy`: quotes, `$` and `#` in an env file are part \
-         of the value, and an empty value is taken from your environment. Compose and `skep up` set \
-         these differently: {}. Choose a dialect with --compat=spec or --compat=swarm.",
-        differences(&loaded.project, &other.project)?
-    ))
+    Some(warnings::other_reading(differences(&loaded.project, &other.project)?))
 }
 
 /// Names the [`settings`] in which two readings differ. Their values may be passwords.
@@ -126,16 +117,13 @@ fn settings<'a>(project: &'a Project, service: &'a Service) -> BTreeSet<(String,
     all
 }
 
-fn unset_variables(files: &[SourceFile<'_>], env: &BTreeMap<String, String>) -> Option<String> {
+fn unset_variables(files: &[SourceFile<'_>], env: &BTreeMap<String, String>) -> Option<Note> {
     let mut names = BTreeSet::new();
     for root in files.iter().filter_map(|file| parse::parse(file.text).ok()) {
         collect_variables(&root.value(), &mut names);
     }
     let unset = list(names.into_iter().filter(|name| !env.contains_key(name)))?;
-    Some(format!(
-        "These variables are not set and become empty: {unset}. Set them in your environment or in \
-         `.env`, or write `$$` for a literal `$`."
-    ))
+    Some(warnings::unset_variables(unset))
 }
 
 /// Collects `$NAME` and `${NAME}`. A variable with a default may be unset.

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
-use skep_api::CollectMap;
+use skep_api::{CollectMap, Note};
 
 use crate::budget::Budget;
 use crate::dialect::Dialect;
 use crate::load::Options;
 use crate::model::{Project, Service};
 use crate::short::whole_numbers;
-use crate::{ComposeError, environment, path, ports, volume};
+use crate::{ComposeError, environment, path, ports, volume, warnings};
 
 /// The most ports that one file may publish: all of them. A range of a few characters can expand to
 /// 65,536.
@@ -26,7 +26,7 @@ pub(crate) struct Decoder<'a> {
     pub(crate) dialect: Dialect,
     pub(crate) budget: &'a Budget<'a>,
     /// Warnings to show.
-    pub(crate) notices: Vec<String>,
+    pub(crate) notices: Vec<Note>,
 }
 
 impl Decoder<'_> {
@@ -153,9 +153,7 @@ impl Decoder<'_> {
             }
             (false, true) => {
                 if minor >= if kind == "volume" { 4 } else { 5 } {
-                    self.notices.push(format!(
-                        "{kind} {name}: {kind}.external.name is deprecated in favor of {kind}.name"
-                    ));
+                    self.notices.push(warnings::external_name(kind, name));
                 }
                 old_name
             }

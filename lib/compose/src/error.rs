@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use skep_api::Note;
+
 use crate::parse::Position;
 
 /// Why a compose file is refused.
@@ -119,7 +121,7 @@ impl From<ComposeError> for skep_api::Error {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Warning {
     /// Found while a file was loaded; shown by `stack config` and `stack deploy`.
-    Notice(String),
+    Notice(Note),
     /// Keys that have no effect in a stack, sorted; shown by `stack deploy` only.
     Unsupported(Vec<String>),
     /// Obsolete keys, and why; shown by `stack deploy` only.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use skep_api::{Device, ServiceOption, excerpt};
 
-use crate::{Compat, Project, Warning, volume};
+use crate::{Compat, Project, Warning, volume, warnings};
 
 /// Service keys that get a warning whatever their value, as in Docker's client.
 const UNSUPPORTED: &str = "
@@ -116,7 +116,7 @@ impl Ignored {
         for (name, service) in &project.services {
             for entry in service.devices.iter().filter(|entry| Device::is_other_kind(entry)) {
                 let (entry, supported) = (excerpt(entry), Device::SUPPORTED);
-                let text = format!("service {name}: device `{entry}` is ignored: {supported}");
+                let text = warnings::ignored_device(name, entry, supported);
                 warnings.push(Warning::Notice(text));
             }
         }
@@ -148,16 +148,14 @@ fn misplaced_options(project: &Project) -> Vec<Warning> {
     let mut notices = Vec::new();
     for (name, service) in &project.services {
         for label in service.labels.keys().filter(|key| ServiceOption::of_label(key).is_some()) {
-            notices.push(format!(
-                "service {name}: `{label}` has no effect under `labels`; move it to `deploy.labels`"
-            ));
+            notices.push(warnings::misplaced_label(name, label));
         }
     }
     // At the top level, the key may hold an anchor for services.
     let is_used = project.services.values().any(|s| s.extensions.0.contains_key("x-skep"));
     if project.has_other_stack_options() && !is_used {
-        let notice = "`x-skep` has no effect at the top level, except for `expires`; move its other keys into a service";
-        notices.push(notice.to_owned());
+        let notice = warnings::misplaced_options();
+        notices.push(notice);
     }
     notices.into_iter().map(Warning::Notice).collect()
 }

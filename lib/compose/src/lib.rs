@@ -56,6 +56,7 @@ mod spec;
 mod stack_options;
 mod template;
 mod volume;
+mod warnings;
 
 pub use advice::advise;
 pub use convert::{Conversion, StackSpec, convert, short_ports};

@@ -22,7 +22,7 @@ use crate::ignored::Ignored;
 use crate::merge::{self, Marks};
 use crate::parse::{self, Node};
 use crate::spec::{self, label_file, lower, order, paths};
-use crate::{ComposeError, Dialect, Project, Warning, interpolate, path, schema};
+use crate::{ComposeError, Dialect, Project, Warning, interpolate, path, schema, warnings};
 
 /// How many files a project may consist of. Big ones include a few dozen; each is at most 4 MB.
 const FILES_MAX: usize = 100;
@@ -268,11 +268,7 @@ impl Loader<'_> {
         match order::check_cycles(&project) {
             Err(cycle) if self.rules.refuses_cycles => return Err(self.place(cycle)),
             Err(cycle) if self.options.compat != Compat::Swarm => {
-                self.decoder.notices.push(format!(
-                    "{}. None of these services can start first. Remove one from `depends_on`, or \
-                     ignore that key with --compat=swarm.",
-                    cycle.message
-                ));
+                self.decoder.notices.push(warnings::cycle(&cycle.message));
             }
             _ => {}
         }

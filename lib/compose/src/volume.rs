@@ -1,7 +1,9 @@
 //! The short form of a service's volumes: `[source:]target[:options]`.
 
+use skep_api::Note;
+
 use crate::model::{VolumeBind, VolumeMount, VolumeOptions, VolumeTmpfs};
-use crate::{ComposeError, path};
+use crate::{ComposeError, path, warnings};
 
 /// Reads the short form, without any knowledge of the machine it will run on: a single letter
 /// before a colon may be a drive of a Windows machine, which makes `v:/a` a target.
@@ -127,11 +129,11 @@ pub(crate) fn host_path(
     source: &str,
     working_dir: &str,
     home: Option<&str>,
-) -> (String, Option<String>) {
+) -> (String, Option<Note>) {
     let (source, notice) = match (source.strip_prefix('~'), home) {
         (Some(rest), Some(home)) => (format!("{home}{rest}"), None),
         (Some(_), None) => {
-            let notice = "cannot expand '~', because the environment lacks HOME".to_owned();
+            let notice = warnings::no_home();
             (source.to_owned(), Some(notice))
         }
         (None, _) => (source.to_owned(), None),

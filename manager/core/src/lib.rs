@@ -73,6 +73,7 @@ pub use state::{
     RestoreError, Snapshot, Store, StoreCopy, TaskEvent, TaskHappened, View, name_some,
 };
 pub use write::admit::blobs::place_blobs;
+pub use write::admit::dangers::{introduced, take_accepted};
 pub use write::admit::external::bind_external;
 pub use write::admit::node_runs::admit_node_runs;
 pub use write::admit::overlap::{check_overlap, spec_versions};
@@ -89,8 +90,8 @@ pub use write::admit::{
     admit_remove_stack, admit_rollback_stack, admit_rotate_config, admit_rotate_join_token,
     admit_rotate_root, admit_rotate_secret, admit_rotate_unlock_key, admit_stack,
     admit_update_cluster, admit_update_config, admit_update_node, admit_update_secret,
-    admit_update_service, admit_update_settings, admit_workload, closed_ports,
-    missing_imports_warning, note_action, note_deed, refuse_predefined,
+    admit_update_service, admit_update_settings, admit_workload, closed_ports, import_warnings,
+    note_action, note_deed, refuse_predefined,
 };
 pub use write::admit::{
     AttachTarget, StreamRequest, StreamTarget, admit_attach, admit_node_call, admit_task_stream,

@@ -13,7 +13,7 @@ pub(crate) const SECRET_LEN: usize = membership::JoinToken::SECRET_LEN;
 /// The random bytes in an unlock key.
 pub(crate) const UNLOCK_KEY_LEN: usize = 32;
 
-const UNLOCK_PREFIX: &str = "SWMKEY-1-";
+const UNLOCK_PREFIX: &str = skep_api::SecretFormat::UNLOCK_KEY.prefix;
 
 /// A join token: the digest of the swarm's root, and the secret of a role.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,6 +6,7 @@ use skep_api::StoreRecord;
 use skep_backup::layout::Subject;
 use skep_manager_core::problems::BackupHealth;
 use skep_manager_core::{StoreName, View};
+use skep_wire::pb;
 
 use super::coverage::live_subjects;
 use super::status::{history_warnings, image_warnings, maintenance_warnings, rebuild_warnings};
@@ -22,13 +23,8 @@ impl Backups {
             target.is_closed = status.enabled;
             return vec![target, rebuild];
         };
-        let items = status.items.into_iter().zip(subjects).map(|(item, subject)| {
-            let mut health = of_subject(view, &subject);
-            health.age = Duration::from_secs(item.age_secs);
-            health.age_limit = Duration::from_secs(item.age_limit_secs);
-            health.error = item.error;
-            health
-        });
+        let items = status.items.iter().zip(subjects);
+        let items = items.map(|(item, subject)| of_item(item, of_subject(view, &subject)));
         let (known, live) = (session.known.lock(), live_subjects(view));
         // The gravest fault of a subject comes last. Data that a user has removed has none.
         let faults = lineage::faults(view, &known, &session.set).into_iter().rev();
@@ -45,6 +41,19 @@ impl Backups {
             failing("maintenance", maintenance_warnings(&known)),
         ];
         items.chain(faults).chain(others).chain([target, rebuild]).collect()
+    }
+}
+
+/// Adds the facts of `item` to `health`.
+pub(super) fn of_item(item: &pb::BackupItem, health: BackupHealth) -> BackupHealth {
+    BackupHealth {
+        age: Duration::from_secs(item.age_secs),
+        age_limit: Duration::from_secs(item.age_limit_secs),
+        error: item.error.clone(),
+        is_missing: item.as_of_ns.is_none(),
+        is_set_apart: item.is_set_apart(),
+        is_current: (item.kind == "store").then_some(item.current),
+        ..health
     }
 }
 

@@ -10,7 +10,9 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use skep_api::{Error, ErrorKind, Id, Node, NodeState, Result, StoreRecord, Time};
+use skep_api::{
+    BackupVerdict, Error, ErrorKind, Grade, Id, Node, NodeState, Result, StoreRecord, Time,
+};
 use skep_backup::layout::{self, Snapshot, Subject};
 use skep_manager_core::backup::{self, BackupSettings};
 use skep_manager_core::{StoreName, View, replication};
@@ -105,6 +107,10 @@ impl Backups {
                 format!("{}; nothing is backed up while that manager leads", fault.message)
             }));
         }
+        let mut verdicts = self.health(&view).into_iter().map(|it| it.verdict());
+        let is_bad = verdicts.any(|it| it.grade() == Grade::Bad) || !status.error.is_empty();
+        status.verdict =
+            if is_bad { BackupVerdict::Failing } else { BackupVerdict::OnSchedule } as u32;
         status
     }
 
@@ -258,7 +264,7 @@ fn items(
             age_limit_secs: age_limit(kind, settings).as_secs(),
             error: error.unwrap_or_default().to_owned(),
             is_offline: node.is_some_and(|it| view.node(it).is_some_and(is_down)),
-            may_lag: false,
+            ..Default::default()
         }
     };
     let state = newest(Subject::State);
@@ -296,6 +302,9 @@ fn items(
     }
     if dates == Dates::Confirmed {
         items.extend(known.coverage.unreported(view, settings.requested));
+    }
+    for item in &mut items {
+        item.verdict = super::health::of_item(item, Default::default()).verdict() as u32;
     }
     (items, subjects)
 }

@@ -123,7 +123,10 @@ impl Inner {
         admit: impl FnOnce(Admission<'_>) -> Result<T>,
     ) -> Result<T> {
         let date = self.group.reader().date();
+        let accepted = format!("{},{}", self.accepted, found.accepted);
         admit(Admission {
+            accepted: Some(accepted.as_str()).filter(|_| !found.is_return),
+            dangers: &found.dangers,
             stack: self.stack.as_deref(),
             role: self.role(view)?,
             is_node: matches!(self.caller, Some(Caller::Node(_))),

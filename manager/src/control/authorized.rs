@@ -22,7 +22,7 @@ use tower::Service;
 
 use super::{Control, Inner};
 use crate::access;
-use crate::forward::passed_on_by;
+use crate::forward::{Accepted, passed_on_by};
 
 /// See the module.
 #[derive(Clone)]
@@ -66,7 +66,15 @@ impl Control {
         };
         let (provisioner, caller) =
             (access::provisioner_of(&view, caller).cloned(), caller.copied());
-        Ok(Self(Arc::new(Inner { stack, provisioner, by, caller, ..Inner::clone(&self.0) })))
+        let accepted = extensions.get().map(|Accepted(keys)| keys.clone()).unwrap_or_default();
+        Ok(Self(Arc::new(Inner {
+            stack,
+            provisioner,
+            by,
+            caller,
+            accepted,
+            ..Inner::clone(&self.0)
+        })))
     }
 
     pub(crate) fn server(self) -> ControlServer<Self> {

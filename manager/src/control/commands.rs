@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
-use skep_api::{Error, ErrorKind, Id, Node, Result, Service};
+use skep_api::{Error, ErrorKind, Id, Node, Note, Result, Service};
 use skep_manager_core::{
     Change, CommandJob, CommandRequest, Key, Object, View, admit_command, is_command_job,
 };
@@ -225,7 +225,8 @@ async fn relay(
     job: CommandJob,
 ) -> Result<()> {
     let (mut created, mut begin) = (pb::CommandOutput::default(), pb::CommandInput::default());
-    (created.id, created.warnings, begin.start) = (job.id.to_string(), job.warnings, Some(start));
+    (created.id, created.warnings, begin.start) =
+        (job.id.to_string(), Note::texts(job.warnings), Some(start));
     user.send(created)?;
     let (mut node, mut heard) = (None::<NodeCall>, Instant::now());
     loop {

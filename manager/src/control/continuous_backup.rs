@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use skep_api::{Error, ErrorKind, Id, Node, NodeState, Result, Time};
+use skep_api::{Error, ErrorKind, Id, Node, NodeState, Note, Result, Time};
 use skep_backup::{Location, PublicKey, Target};
 use skep_manager_core::backup::{self, BackupSettings};
 use skep_manager_core::{View, volume_moves};
@@ -16,6 +16,7 @@ use super::Control;
 use crate::continuous_backup::{Backups, check_managers, disabled, open_target};
 use crate::response::{Messages, RpcResult, answer};
 use crate::store_jobs::StoreJobs;
+use crate::warnings;
 
 /// The names in one message of a listing: 1 MB at most.
 const NAMES_PER_MESSAGE: usize = 1000;
@@ -74,12 +75,10 @@ impl BackupService {
                 settings.earlier_sets.retain(|_| settings.target == old.target);
                 "Skep no longer reads or expires"
             };
-            warnings.extend((!old.set.is_empty()).then(|| {
-                format!(
-                    "backups start again in a new set; {fate} set {} in {}",
-                    old.set, old.target
-                )
-            }));
+            warnings.extend(
+                (!old.set.is_empty())
+                    .then(|| warnings::new_backup_set(fate, &old.set, &old.target)),
+            );
         }
         target.probe(&settings.set).await?;
         if let Some(fault) = check_managers(&self.control.0.group, &settings).await.pop() {
@@ -87,7 +86,7 @@ impl BackupService {
         }
         self.control.0.write(|view, _| Ok((vec![settings.admit_put(view)?], ()))).await?;
         let mut status = self.backups.status();
-        status.warnings.extend(warnings);
+        status.warnings.extend(Note::texts(warnings));
         Ok(status)
     }
 

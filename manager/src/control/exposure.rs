@@ -3,28 +3,73 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{ConfigSpec, Error, FileExposure, IdGen, Result, SecretSpec, Service, ServiceSpec};
+use skep_api::{
+    ConfigSpec, Error, FileExposure, IdGen, Note, Result, SecretSpec, Service, ServiceSpec,
+    Warnings,
+};
 use skep_images::Silent;
 use skep_manager_core::{
     Change, ServiceWrite, View, admit_update_service, admit_with_secret_variables,
-    check_exposure_with_templates, may_expose_files, secret_templates, subscriber_updates,
-    take_secret_variables,
+    check_exposure_with_templates, import_warnings, introduced, may_expose_files, route_warnings,
+    secret_templates, subscriber_updates, take_secret_variables,
 };
 
 use super::Inner;
 use super::image::Found;
 use crate::images::credentials;
+use crate::warnings;
 
 impl Inner {
+    /// Adds the warnings that can be dangers to `found`, for a pinned spec that replaces `before`.
+    pub(super) async fn find_dangers(
+        &self,
+        spec: &ServiceSpec,
+        before: Option<&Service>,
+        found: &mut Found,
+    ) -> Result<()> {
+        let new = self.inspect(spec, before, &found.configs).await?;
+        let old = match before.filter(|_| !new.dangers.is_empty()) {
+            Some(stored) => self.inspect(&stored.spec, None, &[]).await.unwrap_or_default(),
+            None => Warnings::default(),
+        };
+        let Warnings { notes, dangers } = introduced(new, &old.dangers, before);
+        found.warnings.extend(notes);
+        found.dangers.extend(dangers);
+        Ok(())
+    }
+
+    /// The warnings about the routes, imports and files of `spec`. Imports matter only in a new image.
+    async fn inspect(
+        &self,
+        spec: &ServiceSpec,
+        before: Option<&Service>,
+        deployed: &[ConfigSpec],
+    ) -> Result<Warnings> {
+        let mut found = route_warnings(&self.group.reader().view(), spec);
+        if skep_api::ExternalServer::is_bound(spec) {
+            return Ok(found);
+        }
+        let image = &spec.task.component.image;
+        let is_new = before.is_none_or(|it| it.spec.task.component.image != *image);
+        let missing = if is_new { self.images.missing_imports(image) } else { Vec::new() };
+        let files = Box::pin(self.check_exposure(spec, deployed)).await?;
+        let app = Box::pin(self.store.app(image)).await;
+        for Warnings { notes, dangers } in [import_warnings(spec, &missing, app.as_ref()), files] {
+            found.notes.extend(notes);
+            found.dangers.extend(dangers);
+        }
+        Ok(found)
+    }
+
     /// Returns the warnings for a spec whose image is pinned, and refuses an invalid `expose_files`.
     /// An image that cannot be opened is not checked; workers check the option again.
     pub(super) async fn check_exposure(
         &self,
         spec: &ServiceSpec,
         deployed: &[ConfigSpec],
-    ) -> Result<Vec<String>> {
+    ) -> Result<Warnings> {
         if !may_expose_files(spec) {
-            return Ok(Vec::new());
+            return Ok(Warnings::default());
         }
         let name = &spec.task.component.image;
         if let Err(error) = self.pull_if_it_has_files(spec).await {
@@ -34,7 +79,7 @@ impl Inner {
             Ok(image) => image,
             Err(error) => {
                 tracing::debug!(image = %name, %error, "cannot inspect the image's files");
-                return Ok(Vec::new());
+                return Ok(Warnings::default());
             }
         };
         let templates = secret_templates(&self.view(), spec, deployed);
@@ -49,8 +94,9 @@ impl Inner {
             };
             check_exposure_with_templates(&spec, image.app.as_ref(), &enclosing, templates)
         });
-        let warnings = checked.await.map_err(|error| Error::internal(error.to_string()))??;
-        Ok(warnings.into_iter().chain(unused).collect())
+        let mut found = checked.await.map_err(|error| Error::internal(error.to_string()))??;
+        found.notes.extend(unused);
+        Ok(found)
     }
 
     /// Moves the secret variables of a pinned Spin app from `spec` to `found`. An edit that would
@@ -135,16 +181,12 @@ pub(super) fn admit_write(
 }
 
 /// Removes a static site's secrets and configs from the checks for Spin apps, and returns their warning.
-fn take_site_files(spec: &mut ServiceSpec) -> Option<String> {
+fn take_site_files(spec: &mut ServiceSpec) -> Option<Note> {
     let exposes = spec.has_option(FileExposure::LABEL);
     let component = &mut spec.task.component;
     let has_files = !component.secrets.is_empty() || !component.configs.is_empty();
     (has_files && !exposes).then(|| {
         (component.secrets, component.configs) = (Vec::new(), Vec::new());
-        format!(
-            "service {}: a static site neither reads nor serves secrets and configs. Remove them \
-             from the service, and put public files into the site's directory.",
-            spec.name
-        )
+        warnings::site_with_files(&spec.name)
     })
 }

@@ -6,8 +6,8 @@ use std::fs::File;
 use std::sync::Arc;
 
 use skep_api::{
-    Error, ErrorKind, ImageInfo, Reference, Result, STACK_IMAGE_LABEL, SecretBytes, Service,
-    ServiceSpec, TriggerSummary, Workload,
+    Danger, Error, ErrorKind, ImageInfo, Note, Reference, Result, STACK_IMAGE_LABEL, SecretBytes,
+    Service, ServiceSpec, TriggerSummary, Workload,
 };
 use skep_images::ImageStore;
 use skep_manager_core::{ImageFacts, View};
@@ -15,6 +15,7 @@ use skep_wire::pb;
 
 use crate::images::hold_by_most;
 use crate::raft::Group;
+use crate::warnings;
 
 /// Resolves images. The node passes its image store to the manager through this trait.
 #[tonic::async_trait]
@@ -130,7 +131,13 @@ pub(crate) struct Found {
     /// An image that its registry refuses or no longer has.
     pub(super) lost: Option<(String, Error)>,
     /// Warnings for the user.
-    pub(crate) warnings: Vec<String>,
+    pub(crate) warnings: Vec<Note>,
+    /// The dangers that the new specs introduce, for admission.
+    pub(super) dangers: Vec<Danger>,
+    /// The keys in the request's labels.
+    pub(super) accepted: String,
+    /// The request returns to earlier specs, which no danger prevents.
+    pub(super) is_return: bool,
 }
 
 /// The arguments of [`ResolveImage::resolve_tag`].
@@ -155,7 +162,7 @@ impl Found {
         result
     }
 
-    pub(super) fn warn(&mut self, warning: String) {
+    pub(super) fn warn(&mut self, warning: Note) {
         if !self.warnings.contains(&warning) {
             self.warnings.push(warning);
         }
@@ -180,8 +187,7 @@ impl Found {
         if !more.is_empty() {
             let image = image.split('@').next().unwrap_or_default();
             let more = more.join(", ");
-            self.warnings
-                .push(format!("image {image} needs more access than the previous image: {more}"));
+            self.warnings.push(warnings::more_access(image, more));
         }
     }
 
@@ -279,8 +285,8 @@ impl Lookup {
 /// | the registry | image | warning |
 /// |---|---|---|
 /// | names a digest | that digest | none |
-/// | is unavailable, and the service has a digest for this tag | that digest | may be outdated |
-/// | is unavailable, and this manager pulled the tag before | that digest | may be outdated |
+/// | is unavailable, and the service or this manager has an earlier digest for this tag | refused | |
+/// | ... for a standalone task | this manager's image, as in `docker run` | none |
 /// | otherwise names none | the tag | Docker's: each node resolves it |
 /// | is not named, and no such image is loaded | the tag | tasks fail until it is loaded |
 pub(crate) async fn pin(
@@ -309,26 +315,27 @@ pub(crate) async fn pin(
             _ => (None, Some(error)),
         },
     };
-    // This manager's last pull can be older than what the service runs.
-    let is_outage = failure.as_ref().is_some_and(|error| error.kind == ErrorKind::Unavailable);
-    let recent = had.into_iter().chain(before.and_then(|service| service.previous.as_deref()));
-    let running =
-        recent.filter(|_| is_outage).find_map(|had| pinned_under(&image, had, resolved.as_ref()));
-    let Some(ResolvedImage { pinned, workload }) = running.or(resolved) else {
+    let has_run = |error: &Error| {
+        let mut recent = had.into_iter().chain(before.and_then(|it| it.previous.as_deref()));
+        error.kind == ErrorKind::Unavailable && recent.any(|had| is_pinned_under(&image, had))
+    };
+    if let Some(error) = failure.as_ref().filter(|it| resolved.is_some() || has_run(it))
+        && !skep_api::standalone::is_marked(spec)
+    {
+        let message = format!("cannot find the current image of {image}: {}", error.message);
+        return Err(Error::new(ErrorKind::FailedPrecondition, message).hint(
+            "try again when the registry is available, and pass --with-registry-auth if it needs a \
+             login; or name a digest, or keep a stack's images with `--resolve-image changed`",
+        ));
+    }
+    let Some(ResolvedImage { pinned, workload }) = resolved else {
         let is_missing = failure.as_ref().is_some_and(|error| error.kind == ErrorKind::NotFound);
         found.warn(unresolved(&image, is_missing));
         if let Some(error) = failure.filter(|error| error.kind != ErrorKind::NotFound) {
-            found.warn(format!("image {image}: {}", error.message));
+            found.warn(warnings::unreadable_image(&image, &error.message));
         }
         return Ok(());
     };
-    if let Some(error) = failure {
-        found.warn(format!(
-            "image {image} may be outdated: {}. Using {pinned}; deploy again when the registry is \
-             available.",
-            error.message
-        ));
-    }
     found.workloads.extend(workload.map(|workload| (pinned.clone(), workload)));
     found.loaded.extend(images.loaded(&image));
     spec.task.component.image = pinned;
@@ -336,7 +343,7 @@ pub(crate) async fn pin(
 }
 
 /// The warning for an image without a digest. It begins as Docker's does.
-fn unresolved(image: &str, is_missing: bool) -> String {
+fn unresolved(image: &str, is_missing: bool) -> Note {
     const NO_CONTAINERS: &str = "Skep runs WebAssembly components, not Linux containers";
     let host = Reference::parse(image).and_then(|reference| reference.host);
     let mut consequence = match host {
@@ -355,7 +362,7 @@ fn unresolved(image: &str, is_missing: bool) -> String {
     if host.is_some_and(|host| host == "docker.io" || host.ends_with(".docker.io")) {
         consequence += &format!(" {NO_CONTAINERS}.");
     }
-    format!("image {image} could not be accessed on a registry to record its digest. {consequence}")
+    warnings::unresolved(image, consequence)
 }
 
 /// The image of a service, if its description is stored and so need not be downloaded again.
@@ -364,21 +371,14 @@ pub(super) fn deployed(service: Option<&Service>) -> Option<&str> {
     Some(&described.spec.task.component.image)
 }
 
-/// The pinned image of `before`, if it was resolved from the tag `image`. A pinned name has the
-/// default tag and the default registry filled in, as does the name of `cached`.
-fn pinned_under(
-    image: &str,
-    before: &ServiceSpec,
-    cached: Option<&ResolvedImage>,
-) -> Option<ResolvedImage> {
-    let pinned = &before.task.component.image;
-    let (name, _) = pinned.split_once('@')?;
+/// Whether the image of `before` was resolved from the tag `image`. A pinned name has the default tag
+/// and the default registry filled in.
+fn is_pinned_under(image: &str, before: &ServiceSpec) -> bool {
+    let Some((name, _)) = before.task.component.image.split_once('@') else { return false };
     let was_written = before.labels.get(STACK_IMAGE_LABEL).is_some_and(|label| label == image);
-    let is_same = [image.to_owned(), format!("{image}:latest")]
+    [image.to_owned(), format!("{image}:latest")]
         .iter()
         .any(|tag| name == tag || (was_written && name.ends_with(&format!("/{tag}"))))
-        || cached.is_some_and(|cached| cached.pinned.split('@').next() == Some(name));
-    is_same.then(|| ResolvedImage { pinned: pinned.clone(), workload: None })
 }
 
 /// The previous spec's image, if the new spec refers to the same one.

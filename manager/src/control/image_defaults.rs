@@ -1,9 +1,10 @@
 //! Reads the `HEALTHCHECK` and `VOLUME` of a service's image into its new version.
 
-use skep_api::{Service, ServiceSpec, excerpt};
+use skep_api::{Note, Service, ServiceSpec, excerpt};
 use skep_manager_core::ImageDefaults;
 
 use super::Inner;
+use crate::warnings;
 
 /// How many volumes of an image are considered. Real images have a few, and each gets its own check.
 const VOLUMES_MAX: usize = 32;
@@ -30,7 +31,7 @@ impl Inner {
         spec: &mut ServiceSpec,
         write: Write,
         before: Option<&Service>,
-    ) -> Vec<String> {
+    ) -> Vec<Note> {
         if let Some(old) = before.map(|service| &service.spec)
             && old.task.component.image == spec.task.component.image
             && ((write == Write::Edit && !ImageDefaults::are_renewed_by_edit(old, spec))
@@ -47,7 +48,7 @@ impl Inner {
 
     /// Stores in `spec` the defaults of an image that this manager holds, and returns the warnings.
     /// Resolving downloads every image whose layout can have any.
-    pub(super) async fn store_image_defaults(&self, spec: &mut ServiceSpec) -> Vec<String> {
+    pub(super) async fn store_image_defaults(&self, spec: &mut ServiceSpec) -> Vec<Note> {
         spec.task.component.labels.remove(ImageDefaults::LABEL);
         let image = spec.task.component.image.clone();
         let found = self.store.defaults(&image).await.zip(self.store.workload(&image));
@@ -81,7 +82,7 @@ impl Inner {
             }
         }
         reasons.extend(defaults.store(spec));
-        let warning = |reason| format!("service {}: the image's {reason}", spec.name);
+        let warning = |reason| warnings::unapplied_default(&spec.name, reason);
         reasons.into_iter().map(warning).collect()
     }
 

@@ -22,6 +22,7 @@ use self::parts::Policy;
 use super::Inner;
 use super::image::{Found, Lookup, deployed, kept, pin};
 use crate::images::{credentials, fetch_listed, fetch_unnamed, hold_by_most, loaded, tenant_store};
+use crate::warnings;
 
 impl Inner {
     /// Pins the image of a spec that is to follow `before`, and refuses one that policy denies.
@@ -119,7 +120,7 @@ impl Inner {
         let image = &spec.task.component.image;
         if let Err(error) = self.pull_for(stack, spec).await {
             found.forget(image);
-            found.warn(format!("image {image} cannot be downloaded: {}", error.message));
+            found.warn(warnings::unavailable_image(image, &error.message));
             // During an outage, nodes may still have their copies.
             if error.kind != ErrorKind::Unavailable {
                 found.lost = Some((image.clone(), error));
@@ -150,11 +151,7 @@ impl Inner {
         let login = bound(&stated).or_else(|| bound(&stored));
         let had = before.and_then(|service| service.spec.task.component.registry_auth.as_ref());
         if login.is_none() && (stated.is_some() || had.is_some()) {
-            found.warn(format!(
-                "the login of service {} is for another registry, and is not sent for {image}; if \
-                 that image needs one, log in and pass --with-registry-auth",
-                spec.name
-            ));
+            found.warn(warnings::unsent_login(&spec.name, image));
         }
         component.registry_auth = login;
     }

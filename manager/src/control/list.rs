@@ -3,9 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Id, Node, NodeRole, NodeState, Secret, Service, ServiceSpec, Task, TaskState};
-use skep_manager_core::problems::NodeFaults;
-use skep_manager_core::{Explanation, ServiceStatus, View, is_up_to_date, service_status, target};
+use skep_api::{
+    Id, Node, NodeRole, NodeState, Secret, Service, ServiceSpec, Task, TaskState, Time,
+};
+use skep_manager_core::problems::{NodeFaults, ServiceFault, Verdicts, verdicts};
+use skep_manager_core::{Explanation, ServiceStatus, View, is_up_to_date, target};
 use skep_wire::pb;
 
 /// The filterable fields of any object.
@@ -17,14 +19,19 @@ struct Row<'a> {
 
 /// The services that match a request. Their counts need the whole `swarm`, which has the tenants'
 /// policies and the nodes' reports.
-pub(crate) fn services(view: &View, swarm: &View, wanted: &pb::ListRequest) -> Vec<pb::ServiceRow> {
+pub(crate) fn services(
+    view: &View,
+    swarm: &View,
+    wanted: &pb::ListRequest,
+    now: Time,
+) -> Vec<pb::ServiceRow> {
     let mode = |service: &Service| {
         let name = service.spec.mode.name().replace(' ', "-");
         any(&wanted.modes, |mode| mode.replace(' ', "-") == name)
     };
     view.services()
         .filter(|s| matches(wanted, &row(s.id, &s.spec.name, &s.spec.labels)) && mode(s))
-        .map(|service| service_row(swarm, service))
+        .map(|service| service_row(swarm, service, now))
         .collect()
 }
 
@@ -250,10 +257,23 @@ fn shown(spec: &ServiceSpec) -> pb::ServiceSpec {
     message
 }
 
-/// A service with its counts.
-fn service_row(view: &View, of: &Service) -> pb::ServiceRow {
-    let ServiceStatus { running, desired, completed } = service_status(view, of);
-    pb::ServiceRow { service: Some(service(of)), running, desired, completed }
+/// A service with its counts and verdicts.
+fn service_row(view: &View, of: &Service, now: Time) -> pb::ServiceRow {
+    let Verdicts { status, service: verdict, faults, deploy, deploy_fault } =
+        verdicts(view, of, now);
+    let ServiceStatus { running, desired, completed } = status;
+    let fault =
+        |(verdict, it): ServiceFault| pb::ServiceFault { verdict: verdict as u32, cause: it.cause };
+    pb::ServiceRow {
+        service: Some(service(of)),
+        running,
+        desired,
+        completed,
+        verdict: verdict as u32,
+        faults: faults.into_iter().map(fault).collect(),
+        deploy: deploy as u32,
+        deploy_fault: deploy_fault.map(fault),
+    }
 }
 
 fn row<'a, T>(id: Id<T>, name: &'a str, labels: &'a BTreeMap<String, String>) -> Row<'a> {

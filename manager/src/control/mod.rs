@@ -58,7 +58,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use parking_lot::Mutex;
 use skep_api::{
-    Author, ClusterSpec, ConfigSpec, Error, Id, IdGen, NetworkSpec, Node, NodeSpec, Result,
+    Author, ClusterSpec, ConfigSpec, Error, Id, IdGen, NetworkSpec, Node, NodeSpec, Note, Result,
     SecretBytes, SecretSpec,
 };
 use skep_images::ImageStore;
@@ -106,6 +106,8 @@ struct Inner {
     by: Author,
     /// For the revisions that this call creates.
     provenance: skep_api::Provenance,
+    /// The keys of the dangers that the caller accepts.
+    accepted: String,
     /// Whether the caller loads the shell if it is told that it is missing.
     offers_shell: bool,
     /// The caller, whose rights are checked again when it writes.
@@ -139,6 +141,7 @@ impl Control {
             stack: None,
             by: Author::default(),
             provenance: Default::default(),
+            accepted: String::new(),
             offers_shell: false,
             provisioner: None,
             caller: None,
@@ -319,8 +322,8 @@ impl pb::control_server::Control for Control {
         &self,
         request: Request<pb::ListRequest>,
     ) -> RpcResult<pb::ListServicesResponse> {
-        let services =
-            list::services(&self.view(), &self.0.group.reader().view(), request.get_ref());
+        let (reader, wanted) = (self.0.group.reader(), request.get_ref());
+        let services = list::services(&self.view(), &reader.view(), wanted, reader.clock.now());
         self.dated(Ok(pb::ListServicesResponse { services }))
     }
 
@@ -381,7 +384,7 @@ impl pb::control_server::Control for Control {
     ) -> RpcResult<pb::UpdateNodeResponse> {
         let before = self.view();
         let node = self.dated(self.rewrite_node(request.into_inner()).await)?.into_inner();
-        let warnings = stores::drain_warnings(&before, &self.view(), &node.id);
+        let warnings = Note::texts(stores::drain_warnings(&before, &self.view(), &node.id));
         answer(Ok(pb::UpdateNodeResponse { node: Some(node), warnings }))
     }
 

@@ -154,7 +154,7 @@ fn describe(call: NodeCall, request: &[u8]) -> Result<Option<String>> {
             name => format!("create {}", volume(name)),
         },
         NodeCall::RemoveVolume => {
-            let pb::VolumeByName { name, force } = decode(request)?;
+            let pb::VolumeByName { name, force, .. } = decode(request)?;
             format!("{} {}", if force { "forcibly remove" } else { "remove" }, volume(&name))
         }
         NodeCall::PruneVolumes => match decode::<pb::PruneVolumesRequest>(request)?.all {

@@ -1,6 +1,6 @@
 //! The removal of a node, with warnings about the data that only it had.
 
-use skep_api::{Id, Result};
+use skep_api::{Id, Note, Result};
 use skep_manager_core::{Force, View, admit_remove_node, sole_data_warnings};
 use skep_wire::pb;
 
@@ -20,6 +20,6 @@ impl Inner {
         let before = self.view();
         let pb::Removed { id, name } = self.remove(&request.id, find, admit).await?;
         let warnings = id.parse().map(|id| sole_data_warnings(&before, id));
-        Ok(pb::RemoveNodeResponse { id, name, warnings: warnings.unwrap_or_default() })
+        Ok(pb::RemoveNodeResponse { id, name, warnings: Note::texts(warnings.unwrap_or_default()) })
     }
 }

@@ -219,7 +219,9 @@ impl Inner {
             let key = random::<SIGNING_KEY_LEN>()
                 .map_err(|error| Error::internal(format!("cannot generate a key: {error}")))?;
             webhook.key = KeyText(STANDARD.encode(key));
-            response.signing_key.get_or_insert_default().text = format!("whsec_{}", webhook.key.0);
+            let prefix = skep_api::SecretFormat::SIGNING_KEY.prefix;
+            response.signing_key.get_or_insert_default().text =
+                format!("{prefix}{}", webhook.key.0);
         }
         self.write(|view, _| Ok((vec![webhook.admit_create(view, &request.name)?], ()))).await?;
         Ok(response)

@@ -37,7 +37,7 @@ impl BackupService {
             restore::draft_finish(view, specs, &data, ids)
         };
         let trial = pb::DeployStackRequest { dry_run: true, ..deploy };
-        Box::pin(self.control.0.deploy(trial, None, &admit)).await?;
+        Box::pin(self.control.0.deploy(trial, &admit)).await?;
         let attempt = self.control.0.write(|view, _| begin(view)).await?;
         status(&self.control.view(), &stack, attempt)
     }
@@ -51,7 +51,7 @@ impl BackupService {
         let admit = |view: &View, specs: StackRequest, ids: &mut IdGen| {
             restore::admit_finish(view, specs, (attempt, &data), ids)
         };
-        let response = Box::pin(self.control.0.deploy(deploy, None, &admit)).await?;
+        let response = Box::pin(self.control.0.deploy(deploy, &admit)).await?;
         let is_over = |view: &View| StackRestore::of_attempt(view, &stack, attempt).is_err();
         self.wait_for(is_over, "the leader has not started the restored stack").await?;
         Ok(response)
@@ -140,5 +140,8 @@ fn contents(request: &pb::RestoreStackRequest) -> Result<(pb::DeployStackRequest
         let node = volume.node.parse().map_err(invalid)?;
         data.volumes.push((volume.name.clone(), node, Time::from_nanos(volume.time_ns)));
     }
-    Ok((pb::DeployStackRequest { dry_run: false, losses_first: false, ..deploy }, data))
+    Ok((
+        pb::DeployStackRequest { dry_run: false, losses_first: false, is_restore: true, ..deploy },
+        data,
+    ))
 }

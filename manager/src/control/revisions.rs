@@ -1,7 +1,8 @@
 //! The `Revisions` service.
 
 use skep_api::{
-    Error, ErrorKind, IdGen, Provenance, Reference, Result, RevisionOrigin, ServiceSpec, excerpt,
+    Error, ErrorKind, IdGen, Note, Provenance, Reference, Result, RevisionOrigin, ServiceSpec,
+    excerpt,
 };
 use skep_manager_core::revision::{self, Choice, Difference, History, Pruned, StackRevision};
 use skep_manager_core::{Action, Change, Plan, Prune, View, WriteKind, pinned_digest};
@@ -14,6 +15,7 @@ use super::write::action;
 use super::{Control, Inner, pruned};
 use crate::images::fetch_unnamed;
 use crate::response::{RpcResult, answer};
+use crate::warnings;
 
 /// The differences that are listed for one revision, and the characters of each value. A hundred
 /// revisions then fit into a response.
@@ -66,15 +68,13 @@ impl Inner {
         &self,
         request: pb::DeployStackRequest,
     ) -> Result<pb::DeployStackResponse> {
-        let expires = request.expires.clone();
-        if expires.is_some() {
+        if request.expires.is_some() {
             crate::timekeeper::catch_up(&self.group).await;
         }
         let provenance = Provenance::new(request.commit.clone(), request.message.clone())?;
         let this = Self { provenance, ..self.offering_shell(request.offers_shell) };
         let tried = if request.dry_run { request.services.clone() } else { Vec::new() };
-        let done =
-            this.deploy(request, expires.as_deref(), &skep_manager_core::admit_stack).await?;
+        let done = this.deploy(request, &skep_manager_core::admit_stack).await?;
         for spec in tried {
             this.check_binds(&ServiceSpec::try_from(spec)?).await?;
         }
@@ -120,11 +120,14 @@ impl Inner {
             Ok(plan)
         };
         // The images to fetch and the note in the history follow from a plan.
-        let (mut found, kind) = (Found::default(), WriteKind::Services);
+        let (mut found, kind) = (Found::default(), WriteKind::Rollback);
         let mut plan = self.submit(&mut found, kind, Commit::Never, &mut draft).await?;
         let images = self.fetch_restored_images(std::mem::take(&mut plan.changes)).await?;
         if Commit::of(request.dry_run, request.losses_first).defers(&plan) {
-            return Ok(pb::RestoreRevisionResponse { losses: plan.losses, ..Default::default() });
+            return Ok(pb::RestoreRevisionResponse {
+                losses: Note::texts(plan.losses),
+                ..Default::default()
+            });
         } else if !request.dry_run {
             if !plan.actions.is_empty() {
                 self.amend_history(stack, |it| it.announce_rollback(id, &request.revision)).await?;
@@ -140,7 +143,7 @@ impl Inner {
         Ok(pb::RestoreRevisionResponse {
             id: id.clone(),
             actions: plan.actions.iter().map(action).collect(),
-            warnings: [notes, plan.warnings, plan.losses, images].concat(),
+            warnings: [notes, Note::texts([plan.warnings, plan.losses, images].concat())].concat(),
             ..Default::default()
         })
     }
@@ -158,7 +161,7 @@ impl Inner {
         let provenance =
             Provenance::of_manager("Reset to the starter", Some(RevisionOrigin::Reset));
         let writer = Self { provenance, ..self.clone() };
-        let (mut found, kind) = (Found::default(), WriteKind::Services);
+        let (mut found, kind) = (Found::default(), WriteKind::Rollback);
         let mut plan = writer.submit(&mut found, kind, Commit::Never, &mut draft).await?;
         let images = self.fetch_restored_images(std::mem::take(&mut plan.changes)).await?;
         if !request.dry_run {
@@ -166,14 +169,13 @@ impl Inner {
         }
         if let Some(tenant) = self.view().tenant_of_stack(stack).filter(|it| it.suspended) {
             let name = &tenant.name;
-            plan.warnings
-                .push(format!("tenant {name} is suspended, so nothing starts until it is resumed"));
+            plan.warnings.push(warnings::suspended_tenant(name));
         }
         Ok(pb::RestoreRevisionResponse {
             actions: plan.actions.iter().map(action).collect(),
             effects: revision::reset_effects(&plan.actions),
-            warnings: [plan.warnings, images].concat(),
-            losses: plan.losses,
+            warnings: Note::texts([plan.warnings, images].concat()),
+            losses: Note::texts(plan.losses),
             ..Default::default()
         })
     }
@@ -224,7 +226,7 @@ impl Inner {
             let (_, pins) = draft(view, ids)?;
             let response = pb::PinNodeResponse {
                 services: pins.services,
-                warnings: [pins.warnings, images.clone()].concat(),
+                warnings: Note::texts([pins.warnings, images.clone()].concat()),
             };
             Ok((pins.changes, response))
         })
@@ -232,7 +234,7 @@ impl Inner {
     }
 
     /// Refuses `changes` unless their images can be had. Returns the warnings.
-    async fn fetch_restored_images(&self, changes: Vec<Change>) -> Result<Vec<String>> {
+    async fn fetch_restored_images(&self, changes: Vec<Change>) -> Result<Vec<Note>> {
         self.expect_loaded_images(&changes).await?;
         let found = self.check_restored_images(changes).await?;
         if let Some((image, error)) = &found.lost {
@@ -257,7 +259,7 @@ impl Inner {
             }
         };
         let plan = self.with_admission(whole, &Found::default(), |it| {
-            it.validate(whole, WriteKind::Services, &mut self.ids.lock(), &mut draft)
+            it.validate(whole, WriteKind::Rollback, &mut self.ids.lock(), &mut draft)
         })?;
         self.expect_loaded_images(&plan.changes).await
     }
@@ -312,7 +314,7 @@ impl Inner {
     fn plan_of(
         &self,
         stack: &str,
-        (mut changes, actions, warnings): (Vec<Change>, Vec<Action>, Vec<String>),
+        (mut changes, actions, warnings): (Vec<Change>, Vec<Action>, Vec<Note>),
     ) -> Plan {
         pruned::record(&self.view(), stack, &mut changes);
         Plan { actions, warnings, ..Plan::from(changes) }

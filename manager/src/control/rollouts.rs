@@ -1,6 +1,6 @@
 //! Shows, promotes and aborts the roll-outs of services.
 
-use skep_api::{Id, IdGen, Mode, Result, Service};
+use skep_api::{Id, IdGen, Mode, Note, Result, Service};
 use skep_manager_core::{
     Plan, Promotion, View, WriteKind, admit_abort_rollout, admit_promote_rollout, rollout_status,
 };
@@ -55,14 +55,17 @@ impl Inner {
         let mut found = self.check_restored_images(restored).await?;
         let mut draft = |view: &View, _: &mut IdGen| admit_abort_rollout(view, id).map(Plan::from);
         let commit = Commit::of(false, request.losses_first);
-        let plan = self.submit(&mut found, WriteKind::Services, commit, &mut draft).await?;
+        let plan = self.submit(&mut found, WriteKind::Rollback, commit, &mut draft).await?;
         if commit.defers(&plan) {
-            return Ok(pb::AbortRolloutResponse { losses: plan.losses, ..Default::default() });
+            return Ok(pb::AbortRolloutResponse {
+                losses: Note::texts(plan.losses),
+                ..Default::default()
+            });
         }
         let rotations = skep_manager_core::rotation_warnings(&self.view(), id);
         Ok(pb::AbortRolloutResponse {
             rollout: Some(self.rollout(&id.to_string())?),
-            warnings: [plan.losses, found.warnings, rotations].concat(),
+            warnings: Note::texts([plan.losses, found.warnings, rotations].concat()),
             ..Default::default()
         })
     }

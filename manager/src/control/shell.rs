@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use skep_api::shell::{FILE, IMAGE, missing};
-use skep_api::{Error, ErrorDetail, Id, Result, Service, ServiceSpec};
+use skep_api::{Error, ErrorDetail, Id, Note, Result, Service, ServiceSpec};
 use skep_manager_core::{
     Change, admit_put_image, has_entry_script, health_script_warning, rotation_warnings,
     runs_in_shell,
@@ -51,7 +51,7 @@ impl Inner {
         &self,
         changes: &[Change],
         specs: &[ServiceSpec],
-    ) -> BTreeSet<String> {
+    ) -> BTreeSet<Note> {
         let (view, need) = (self.group.reader().view(), self.shell_need(changes));
         let is_offered = self.offers_shell && self.stack.is_none();
         let gets_shell = |is_required| is_required || is_offered || installed_shell().is_some();
@@ -64,7 +64,7 @@ impl Inner {
     }
 
     /// The warnings about a service that has just been written.
-    pub(super) fn written_warnings(&self, id: Id<Service>) -> Vec<String> {
+    pub(super) fn written_warnings(&self, id: Id<Service>) -> Vec<Note> {
         if self.is_dry_run() {
             return Vec::new();
         }

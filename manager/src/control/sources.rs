@@ -17,6 +17,7 @@ use tonic::Request;
 use super::{Control, Inner};
 use crate::images::{credentials, fetch_unnamed, hold_by_most, tenant_store};
 use crate::response::{RpcResult, answer};
+use crate::warnings;
 
 /// Another request may write the service between reading and updating it.
 const ATTEMPTS_MAX: usize = 5;
@@ -229,7 +230,7 @@ impl Inner {
         edit.upload = files;
         edit.remove.extend(replaced.into_iter().map(str::to_owned));
         let left_out = name_some(private.into_iter().map(|(path, _)| path.to_owned()));
-        let warning = left_out.map(|names| format!("private files were not copied: {names}"));
+        let warning = left_out.map(|names| warnings::private_files(names).into());
         Ok((Some(owner.name.clone()), Vec::from_iter(warning)))
     }
 
@@ -299,10 +300,10 @@ impl Inner {
                 updated => {
                     let mut warnings = updated?.warnings;
                     // The history has the code that this replaces.
-                    let replaced = editing::replacement_warning(&service, &image);
+                    let replaced = editing::replacement_warning(&service, &image).map(String::from);
                     warnings.retain(|it| Some(it) != replaced.as_ref());
                     self.omit_loss(replaced.as_ref());
-                    warnings.extend(warning);
+                    warnings.extend(warning.map(String::from));
                     return Ok(pb::SaveSourcesResponse { image, warnings });
                 }
             }

@@ -1,6 +1,6 @@
 //! The `Stacks` service.
 
-use skep_api::{IdGen, Result};
+use skep_api::{IdGen, Note, Result};
 use skep_manager_core::{Plan, RollbackStep, View, WriteKind, admit_rollback_stack};
 use skep_wire::{pb, to_status};
 use tonic::Request;
@@ -64,13 +64,16 @@ impl Inner {
         let restored = draft(&view, &mut self.ids.lock())?;
         let mut found = self.check_restored_images(restored.changes).await?;
         let commit = Commit::of(false, request.losses_first);
-        let plan = self.submit(&mut found, WriteKind::Services, commit, &mut draft).await?;
+        let plan = self.submit(&mut found, WriteKind::Rollback, commit, &mut draft).await?;
         if commit.defers(&plan) {
-            return Ok(pb::DeployStackResponse { losses: plan.losses, ..Default::default() });
+            return Ok(pb::DeployStackResponse {
+                losses: Note::texts(plan.losses),
+                ..Default::default()
+            });
         }
         Ok(pb::DeployStackResponse {
             actions: plan.actions.iter().map(action).collect(),
-            warnings: [plan.losses, plan.warnings, found.warnings].concat(),
+            warnings: Note::texts([plan.losses, plan.warnings, found.warnings].concat()),
             ..Default::default()
         })
     }

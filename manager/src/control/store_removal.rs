@@ -1,5 +1,6 @@
 //! Removes a store once its waiting writes are in the backup, whichever client has asked.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{Error, ErrorKind, excerpt};
@@ -9,9 +10,10 @@ use skep_wire::pb;
 use tokio::time::{Instant, sleep};
 use tonic::Request;
 
-use super::StoreService;
 use super::continuous_backup::BackupService;
+use super::{Control, Inner, StoreService};
 use crate::response::{RpcResult, answer};
+use crate::warnings;
 
 const POLL_PERIOD: Duration = Duration::from_millis(100);
 /// How long a removal waits for an upload that reports no error, for one that does, and for data
@@ -28,11 +30,14 @@ impl BackupService {
         let this = self.called(request.extensions(), "RemoveStore").await?;
         let request = request.into_inner();
         let mut warning = None;
-        if this.needs_upload(&request)
-            && let Err(cause) = Box::pin(this.upload(&request.name)).await
+        if let Some(store) = this.to_upload(&request)
+            && let Err(cause) = Box::pin(this.unrestricted().upload(&store)).await
         {
+            // It can name the swarm's target or its nodes.
+            let is_limited = this.control.0.stack.is_some();
+            let cause = if is_limited { "the swarm's backups fail".to_owned() } else { cause };
             let name = excerpt(&request.name);
-            let gap = format!("the backup of store {name} may lack its last writes: {cause}");
+            let gap = warnings::unsaved_writes(&name, cause);
             if !request.force {
                 let hint = format!(
                     "this store stays; correct that, or give up those writes with \
@@ -44,21 +49,24 @@ impl BackupService {
         }
         let stores = StoreService { control: this.control, jobs: this.jobs };
         answer(stores.remove(request).await.map(|mut info| {
-            info.warnings.extend(warning);
+            info.warnings.extend(warning.map(String::from));
             info
         }))
     }
 
-    /// A flush reaches all nodes' stores, so a stack's credential cannot cause one.
-    fn needs_upload(&self, request: &pb::RemoveStoreRequest) -> bool {
+    /// The full name of the store, if the caller may remove it and the swarm has backups.
+    fn to_upload(&self, request: &pb::RemoveStoreRequest) -> Option<String> {
         let view = self.control.view();
-        let is_removable = |name: StoreName| {
-            name.find(&view).is_ok()
-                && (request.force || view.needs(name.resource()).check(Removal::Named).is_ok())
-        };
-        self.control.0.stack.is_none()
-            && BackupSettings::active(&view).is_some()
-            && StoreName::resolve(&view, &request.name).is_ok_and(is_removable)
+        BackupSettings::active(&self.control.0.group.reader().view())?;
+        let name = StoreName::resolve(&view, &request.name).ok()?;
+        let is_free = request.force || view.needs(name.resource()).check(Removal::Named).is_ok();
+        (name.find(&view).is_ok() && is_free).then(|| name.to_string())
+    }
+
+    /// A flush changes the backups' settings, which a stack's credential cannot write itself.
+    fn unrestricted(&self) -> Self {
+        let inner = Inner { stack: None, caller: None, ..Inner::clone(&self.control.0) };
+        Self { control: Control(Arc::new(inner)), ..self.clone() }
     }
 
     /// Succeeds once the target has all writes of the store. Otherwise it returns the cause.

@@ -9,7 +9,8 @@ mod reports;
 
 use futures_util::{Stream, StreamExt, stream};
 use skep_api::{
-    Availability, Error, ErrorKind, Id, Node, NodeState, Result, StoreRecord, Tenant, TenantGrant,
+    Availability, Error, ErrorKind, Id, Node, NodeState, Note, Result, StoreRecord, Tenant,
+    TenantGrant,
 };
 use skep_manager_core::replication::{
     LOST_GROUP, disk_condition, host_name, job_node, serving_node,
@@ -205,7 +206,7 @@ impl StoreService {
 }
 
 /// Names the data that only `node` holds, if the write between the views drained it.
-pub(super) fn drain_warnings(before: &View, after: &View, node: &str) -> Vec<String> {
+pub(super) fn drain_warnings(before: &View, after: &View, node: &str) -> Vec<Note> {
     let Ok(node) = node.parse() else { return Vec::new() };
     let is_drained =
         |view: &View| view.node(node).is_some_and(|it| it.spec.availability == Availability::Drain);

@@ -4,7 +4,9 @@ mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{CollectMap, CronTrigger, Id, Node, Result, Service, SpecVersion, UpdateReadiness};
+use skep_api::{
+    CollectMap, CronTrigger, Id, Node, Note, Result, Service, SpecVersion, UpdateReadiness,
+};
 use skep_manager_core::problems::admit_cron_outcomes;
 use skep_manager_core::{
     DeviceProgress, HoldReason, PinOutcome, View, admit_pin_node, admit_readiness_report,
@@ -86,7 +88,8 @@ impl Inner {
         self.write(|view, _| {
             let outcome = admit(view, view.find_node(&request.node)?.id, request.stack.as_deref())?;
             let mut response = pb::PinNodeResponse::default();
-            (response.services, response.warnings) = (outcome.services, outcome.warnings);
+            (response.services, response.warnings) =
+                (outcome.services, Note::texts(outcome.warnings));
             Ok((outcome.changes, response))
         })
         .await

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use skep_api::{CollectMap, Error, ErrorKind, IdGen, Quota, Result, Tenant, Time, format_duration};
+use skep_api::{
+    CollectMap, Danger, Error, ErrorKind, IdGen, Note, Quota, Result, Tenant, Time, format_duration,
+};
 use skep_manager_core::hosting::check_provisioner_request;
 use skep_manager_core::{
     TenantRequest, View, admit_put_tenants, admit_remove_tenant, admit_tenant_defaults,
@@ -16,6 +18,7 @@ use tonic::Request;
 use super::{Control, Inner, hosting};
 use crate::logs::Logs;
 use crate::response::{RpcResult, answer};
+use crate::warnings;
 
 /// How long nodes have to report their usage. They measure for two seconds.
 const USAGE_WAIT_MAX: Duration = Duration::from_secs(15);
@@ -47,7 +50,7 @@ impl TenantService {
             }
         };
         if tokio::time::timeout(USAGE_WAIT_MAX, collect).await.is_err() {
-            list.warnings.push("some nodes did not report their usage in time".to_owned());
+            list.warnings.push(warnings::unreported_usage().into());
         }
         let view = self.control.0.group.reader().view();
         for tenant in &mut list.tenants {
@@ -116,7 +119,9 @@ impl Inner {
             if let Some(rights) = &self.provisioner {
                 requests.iter().try_for_each(|it| check_provisioner_request(view, rights, it))?;
             }
-            let (changes, after, mut warnings) = admit_put_tenants(view, &requests, now, ids)?;
+            let (changes, after, found) = admit_put_tenants(view, &requests, now, ids)?;
+            let accepted = Danger::require_accepted(found.dangers, &self.accepted)?;
+            let mut warnings = Note::texts([found.notes, accepted].concat());
             // They name other owners' routes.
             warnings.retain(|_| self.stack.is_none());
             let tenants = describe(&after, now, |of| requests.iter().any(|r| r.name == of.name));

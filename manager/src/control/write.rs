@@ -2,15 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Error, Id, IdGen, ImageInfo, Result, Service, ServiceSpec, SpecVersion, Time};
-use skep_manager_core::hosting::admit_stack_expiry;
+use skep_api::{
+    Error, Id, IdGen, ImageInfo, Note, Result, Service, ServiceSpec, SpecVersion, Time,
+};
+use skep_manager_core::hosting::Expiry;
 use skep_manager_core::{
     Action, Admitted, Change, Content, Key, Object, Plan, Prune, ServiceWrite, StackRequest, Verb,
     View, WriteKind, admit_create_service, admit_put_image, admit_remove_stack,
     admit_update_service, admit_with_secret_variables, backup, bind_external, check_overlap,
-    closed_ports, device_warnings, excluded_imports_warning, missing_imports_warning,
-    node_label_warning, revision, route_warnings, spec_versions, subscription_warnings,
-    tenant_warnings, updated_template_users, volume_warnings,
+    closed_ports, device_warnings, excluded_imports_warning, node_label_warning, revision,
+    spec_versions, subscription_warnings, take_accepted, tenant_warnings, updated_template_users,
+    volume_warnings,
 };
 use skep_wire::pb;
 use tokio::sync::OwnedMutexGuard;
@@ -22,6 +24,7 @@ use super::image_defaults::Write;
 use super::{Inner, names, pruned};
 use crate::images::hold_by_most;
 use crate::raft::ProposeError;
+use crate::warnings;
 
 type AdmitStack<'a> =
     dyn Fn(&View, StackRequest, &mut IdGen) -> Result<(Vec<Change>, Vec<Action>)> + Sync + 'a;
@@ -123,9 +126,9 @@ impl Inner {
     ) -> Result<()> {
         found.warnings.extend(spec_warnings(&self.group.reader().view(), spec));
         if skep_api::ExternalServer::is_bound(spec) {
-            return Ok(());
+            return Box::pin(self.find_dangers(spec, before, found)).await;
         }
-        found.warnings.extend(self.check_binds(spec).await.err().map(|error| error.message));
+        found.warnings.extend(self.check_binds(spec).await.err().map(warnings::missing_bind));
         let had = before.map(|service| service.spec.as_ref());
         let sends_back = !found.is_deploy
             && had.is_some_and(|had| had.task.component.image == spec.task.component.image);
@@ -138,20 +141,15 @@ impl Inner {
             let is_remote_tag = skep_api::Reference::parse(image)
                 .is_some_and(|it| it.host.is_some() && it.digest.is_none());
             if (lookup == Lookup::Never || is_remote_tag) && self.images.known(image).is_none() {
-                found.warn(format!(
-                    "image {image} was not resolved, so a HEALTHCHECK or VOLUME in it does not apply"
-                ));
+                found.warn(warnings::unresolved_defaults(image));
             }
-            found
-                .warnings
-                .extend(missing_imports_warning(spec, &self.images.missing_imports(image)));
         }
         Box::pin(self.find_secret_variables(spec, had, found)).await?;
         let image = &spec.task.component.image;
-        found.warnings.extend(Box::pin(self.check_exposure(spec, &found.configs)).await?);
         if let Some(app) = Box::pin(self.store.app(image)).await {
             found.apps.insert(image.clone(), app);
         }
+        Box::pin(self.find_dangers(spec, before, found)).await?;
         let imports = found.usable_imports(&*self.images, image);
         found.warnings.extend(excluded_imports_warning(
             &self.group.reader().view(),
@@ -180,6 +178,7 @@ impl Inner {
             spec.name = prefix + &names::random();
         }
         let mut found = Found::default();
+        found.accepted = take_accepted([&mut spec]);
         found.warnings.extend(bind_external(&self.view(), &mut spec));
         // Refused before its image is looked up: that may take a while.
         admit_create_service(&self.view(), spec.clone(), &mut self.ids.lock())?;
@@ -199,10 +198,10 @@ impl Inner {
             id = created.get();
             Ok(changes.into())
         };
-        let plan = self.submit(&mut found, WriteKind::Services, Commit::Always, &mut draft).await?;
-        found.warnings.extend(plan.warnings);
+        let plan = self.submit(&mut found, WriteKind::Create, Commit::Always, &mut draft).await?;
+        found.warnings.extend(plan.warnings.into_iter().chain(plan.losses));
         found.warnings.extend(self.written_warnings(id));
-        Ok(pb::CreateServiceResponse { id: id.to_string(), warnings: found.warnings })
+        Ok(pb::CreateServiceResponse { id: id.to_string(), warnings: Note::texts(found.warnings) })
     }
 
     pub(super) async fn update_service(
@@ -222,6 +221,7 @@ impl Inner {
             }
             (false, None) => {
                 let mut spec = service_spec(request.spec)?;
+                found.accepted = take_accepted([&mut spec]);
                 found.warnings.extend(bind_external(&view, &mut spec));
                 let first = ServiceWrite::Spec(Box::new(spec.clone()));
                 admit_update_service(&view, id, request.version, first)?;
@@ -232,9 +232,7 @@ impl Inner {
                 self.pin(lookup, &mut spec, Some(before), &mut found).await?;
                 let autoscales = before.spec.autoscale().and(spec.autoscale()).is_some();
                 if autoscales && spec.mode != before.spec.mode {
-                    let warning = "autoscaling overrides the replica count: change `min` and \
-                                   `max` in the label skep.autoscale";
-                    found.warnings.push(warning.to_owned());
+                    found.warnings.push(warnings::autoscaled_replicas());
                 }
                 ServiceWrite::Spec(Box::new(spec))
             }
@@ -249,32 +247,43 @@ impl Inner {
             "RollbackService".clone_into(&mut writer.by.call);
             let restored = draft(&view, &mut self.ids.lock())?;
             found = self.check_restored_images(restored.changes).await?;
+            found.is_return = true;
         }
         let commit = Commit::of(false, request.losses_first);
-        let plan = writer.submit(&mut found, WriteKind::Update(id), commit, &mut draft).await?;
+        let kind =
+            if request.is_from_file { WriteKind::FileUpdate(id) } else { WriteKind::Update(id) };
+        let plan = writer.submit(&mut found, kind, commit, &mut draft).await?;
         if commit.defers(&plan) {
-            return Ok(pb::UpdateServiceResponse { losses: plan.losses, ..Default::default() });
+            return Ok(pb::UpdateServiceResponse {
+                losses: Note::texts(plan.losses),
+                ..Default::default()
+            });
         }
         let warnings =
             [found.warnings, plan.warnings, plan.losses, self.written_warnings(id)].concat();
-        Ok(pb::UpdateServiceResponse { warnings, ..Default::default() })
+        Ok(pb::UpdateServiceResponse { warnings: Note::texts(warnings), ..Default::default() })
     }
 
     /// Deploys a stack. The whole request is admitted first, then written, in one entry if it fits.
-    /// Without `expires`, the stack keeps any expiry that it has.
     pub(super) async fn deploy(
         &self,
         mut request: pb::DeployStackRequest,
-        expires: Option<&str>,
         admit_stack: &AdmitStack<'_>,
     ) -> Result<pb::DeployStackResponse> {
         let lookup = Lookup::parse(&request.resolve_image)?;
         self.expect_own_stack(&request.stack)?;
         let commit = Commit::of(request.dry_run, request.losses_first);
         let (base, with_values) = (request.base.take(), request.with_values);
+        let expires = request.expires.take();
+        let expiry = match (expires.as_deref(), request.expiry_lasts) {
+            _ if request.is_restore => Expiry::Unchanged,
+            (Some(value), true) => Expiry::Lasting(value),
+            (value, _) => Expiry::OfFile(value),
+        };
+        let (view, mut found) = (self.view(), Found::default());
+        found.is_return = request.is_restore;
         let mut stack = stack_request(request)?;
-        let view = self.view();
-        let mut found = Found::default();
+        found.accepted = take_accepted(&mut stack.services);
         found.warnings.extend(stack.services.iter_mut().flat_map(|it| bind_external(&view, it)));
         // Admission does so too, but the warnings about routes must see the passwords.
         stack.keep_logins(&view);
@@ -305,15 +314,18 @@ impl Inner {
             pruned::record(&self.view(), &stack.stack, &mut changes);
             Ok(Plan { actions, ..Plan::from(changes) })
         };
-        let kind = WriteKind::Deploy { stack: &stack, expires };
+        let kind = WriteKind::Deploy { stack: &stack, expiry };
         let mut plan = self.submit(&mut found, kind, commit, &mut draft).await?;
         if commit.defers(&plan) {
-            return Ok(pb::DeployStackResponse { losses: plan.losses, ..Default::default() });
+            return Ok(pb::DeployStackResponse {
+                losses: Note::texts(plan.losses),
+                ..Default::default()
+            });
         }
         let view = self.view();
         let (of_services, of_expiry) = if commit == Commit::Never {
             mark_new_runs(&view, &plan.changes, &mut plan.actions);
-            let expiry = expires.map(|when| format!("the expiry would be set to {when}"));
+            let expiry = expires.as_ref().map(warnings::planned_expiry);
             (self.predict_shell(&plan.changes, &stack.services), expiry)
         } else {
             let deployed = stack.services.iter().filter_map(|spec| view.service_named(&spec.name));
@@ -326,7 +338,7 @@ impl Inner {
         };
         Ok(pb::DeployStackResponse {
             actions: plan.actions.iter().map(reported).collect(),
-            warnings: warnings.chain(of_expiry).chain(plan.losses).collect(),
+            warnings: Note::texts(warnings.chain(of_expiry).chain(plan.losses)),
             ..Default::default()
         })
     }
@@ -373,15 +385,20 @@ impl Inner {
         let mut warnings = BTreeSet::from_iter(subscription_warnings(&before, &changes, &apps));
         for spec in updated_template_users(&view, &actions) {
             // The rotation is committed, so it must not be reported as failed.
-            warnings.extend(Box::pin(self.check_exposure(spec, &[])).await.unwrap_or_default());
+            warnings.extend(
+                Box::pin(self.check_exposure(spec, &[])).await.unwrap_or_default().into_notes(),
+            );
         }
         let warning = match actions.first() {
-            None => Some("nothing changed: the content is the same".to_owned()),
+            None => Some(warnings::same_content()),
             Some(first) if first.verb == Verb::Create => file_has_it(&view, first),
             Some(_) => None,
         };
         let actions = actions.iter().map(action).collect();
-        Ok(pb::RotateResponse { actions, warnings: warning.into_iter().chain(warnings).collect() })
+        Ok(pb::RotateResponse {
+            actions,
+            warnings: Note::texts(warning.into_iter().chain(warnings)),
+        })
     }
 
     /// Records an image that one manager loaded, once a majority of managers hold it.
@@ -394,7 +411,12 @@ impl Inner {
             return self.put_tenant_image(&owner, name, from).await;
         }
         hold_by_most(&self.group, &self.store, info.digest, name, from).await?;
-        self.write(|view, ids| Ok((admit_put_image(view, name, info.clone(), ids)?, ()))).await
+        self.write(|view, ids| {
+            let mut changes = admit_put_image(view, name, info.clone(), ids)?;
+            changes.extend(view.note_push(name, request.is_pushed.then_some(info.digest)));
+            Ok((changes, ()))
+        })
+        .await
     }
 
     pub(super) async fn remove_stack(&self, stack: &str) -> Result<pb::RemoveStackResponse> {
@@ -403,7 +425,7 @@ impl Inner {
             let (mut changes, actions) = admit_remove_stack(view, stack)?;
             changes.extend(pruned::forget(&self.view(), stack));
             changes.extend(backup::restore::forget(view, stack));
-            changes.extend(admit_stack_expiry(view, stack, "never", view.time())?);
+            changes.extend(Expiry::Lasting("never").admit(view, stack, view.time())?);
             Ok((changes, actions))
         });
         let actions = actions.await?;
@@ -412,9 +434,8 @@ impl Inner {
 }
 
 /// The warnings about a spec that do not depend on its image.
-fn spec_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
-    let mut warnings = route_warnings(view, spec);
-    warnings.extend(closed_ports(view, spec));
+fn spec_warnings(view: &View, spec: &ServiceSpec) -> Vec<Note> {
+    let mut warnings = closed_ports(view, spec);
     warnings.extend(node_label_warning(view, spec));
     warnings.extend(volume_warnings(view, spec));
     warnings.extend(backup::warnings(view, spec));
@@ -437,22 +458,20 @@ fn mark_new_runs(view: &View, changes: &[Change], actions: &mut [Action]) {
     }
 }
 
-fn expiry_notice(view: &View, stack: &str) -> Option<String> {
+fn expiry_notice(view: &View, stack: &str) -> Option<Note> {
     let date = Time::from_secs(view.stack_expiry(stack)?.since(Time::ZERO).as_secs());
-    Some(format!(
-        "stack {stack} will be removed at {date}; to keep it, deploy with `--expires never`"
-    ))
+    Some(warnings::expiry(stack, date))
 }
 
 /// The warning that a stack's file may now be outdated.
-fn file_has_it(view: &View, made: &Action) -> Option<String> {
+fn file_has_it(view: &View, made: &Action) -> Option<Note> {
     let stack = view.stack_of(made.key).filter(|stack| !stack.is_empty())?;
     let (kind, _) = made.key.parts();
     let reason = match made.key {
         Key::Config(_) => ": the next deploy overrides this change",
         _ => "",
     };
-    Some(format!("if the compose file of {stack} has this {kind}, change it there too{reason}"))
+    Some(warnings::outdated_file(stack, kind, reason))
 }
 
 pub(super) fn stack_request(request: pb::DeployStackRequest) -> Result<StackRequest> {

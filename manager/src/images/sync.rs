@@ -28,6 +28,7 @@ pub(crate) async fn follow(group: Arc<Group>, store: ImageStore, stop: Cancellat
     loop {
         let view = moved.borrow_and_update().view.clone();
         let listed = names(&view);
+        note_pushed(&store, &view);
         let mut complete = true;
         if listed != known {
             forget(&store, &view, removed(&known, &listed)).await;
@@ -50,6 +51,10 @@ pub(crate) async fn follow(group: Arc<Group>, store: ImageStore, stop: Cancellat
             () = tokio::time::sleep(RETRY_AFTER), if !complete => {}
         }
     }
+}
+
+fn note_pushed(store: &ImageStore, view: &View) {
+    store.set_pushed(view.pushed_images().map(|image| image.name.clone()).collect());
 }
 
 fn names(view: &View) -> Names {
@@ -109,6 +114,8 @@ async fn claim(store: &ImageStore, view: &View, name: &str) -> skep_api::Result<
 /// have it, and its name must be pinned here.
 pub(crate) async fn fetch_listed(group: &Group, store: &ImageStore, name: &str) {
     let (view, name) = (group.reader().view(), name.split_once('@').map_or(name, |it| it.0));
+    // `follow` may not have seen a push or a load that has just been acknowledged.
+    note_pushed(store, &view);
     let listed = view.image_named(name).or_else(|| view.image_named(&format!("{name}:latest")));
     if let Some(listed) = listed {
         let fetched = fetch(group, store, &view, &listed.name, listed.info.digest);

@@ -151,14 +151,16 @@ impl Service {
         }
         let (sender, receiver) = mpsc::channel(CHUNKS_QUEUED_MAX);
         let (service, download) = (self.clone(), Download(sender.clone()));
+        let volume = tree.space().ok().filter(|_| !location.volume.is_empty());
         let export = move || {
             let mut archive = BufWriter::with_capacity(CHUNK_BYTES, &download);
             // If the client has disconnected, the next write fails too.
             let mut warn = |warning| drop(download.send(Vec::new(), vec![warning]));
             doubt.into_iter().for_each(&mut warn);
-            match name {
-                Some(name) => tree.export_as(&path, &name, &mut archive, &mut warn)?,
-                None => tree.export(&path, &mut archive, &mut warn)?,
+            match (name, volume) {
+                (Some(name), _) => tree.export_as(&path, &name, &mut archive, &mut warn)?,
+                (None, Some(volume)) => volume.export_live(&mut archive, &mut warn)?,
+                (None, None) => tree.export(&path, &mut archive, &mut warn)?,
             }
             archive.flush().map_err(internal)
         };

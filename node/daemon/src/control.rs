@@ -186,12 +186,14 @@ impl Service {
         &self,
         request: Request<pb::PushImageRequest>,
     ) -> Reply<ProgressStream> {
+        let (swarm, by) = (self.swarm.clone(), caller(&request));
         let pb::PushImageRequest { image, registry_auth } = request.into_inner();
         let auth: Auth = images::auth(registry_auth).map_err(status)?;
         let store = self.swarm.images().clone();
         Ok(Response::new(images::with_progress(move |progress| async move {
             // The registry's digest differs from the local one if it needed standard media types.
             let digest = store.push(&image, &auth, &progress).await?;
+            Box::pin(swarm.note_push(&image, by)).await?;
             Ok(skep_api::ImageInfo { digest, ..store.inspect(&image)? })
         })))
     }

@@ -9,6 +9,7 @@ use futures_util::{Stream, StreamExt};
 use skep_api::{Caller, Digest, Error, Result};
 use skep_images::{ImageStore, Prune};
 use skep_wire::{pb, to_status};
+use skep_worker::Volumes;
 use tokio_util::io::StreamReader;
 use tonic::Status;
 
@@ -16,8 +17,6 @@ use crate::swarm::Swarm;
 
 /// The reasons for which a prune has kept volumes travel in a header.
 const SPARED_SHOWN_MAX: usize = 10;
-/// Docker's label for anonymous volumes.
-const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
 /// Removes images that no service runs or would roll back to, and that are not shared with tenants.
 pub(crate) async fn prune_images(
@@ -66,10 +65,10 @@ pub(crate) async fn prune_volumes(
     let (mut pruned, mut spared) = (pb::PruneVolumesResponse::default(), Vec::new());
     for mut volume in volumes.list() {
         if volume.anonymous_of.is_some() {
-            volume.labels.entry(ANONYMOUS_LABEL.to_owned()).or_default();
+            volume.labels.entry(Volumes::ANONYMOUS_LABEL.to_owned()).or_default();
         }
         let labelled = skep_api::has_labels(&volume.labels, &request.labels);
-        let wanted = request.all || volume.labels.contains_key(ANONYMOUS_LABEL);
+        let wanted = request.all || volume.labels.contains_key(Volumes::ANONYMOUS_LABEL);
         if !wanted || !labelled || !volume.used_by.is_empty() {
             continue;
         }
@@ -105,7 +104,7 @@ pub(crate) async fn create_volume(
         getrandom::fill(&mut random)
             .map_err(|error| Error::internal(format!("cannot generate random numbers: {error}")))?;
         name = Digest(random).hex();
-        labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
+        labels.insert(Volumes::ANONYMOUS_LABEL.to_owned(), String::new());
     }
     let volumes = swarm.volume_store().await?;
     if volumes.inspect(&name).is_err() {

@@ -11,9 +11,7 @@ use std::pin::Pin;
 use futures_util::Stream;
 use parking_lot::Mutex;
 use skep_api::{Digest, Error, ImageInfo, Result};
-use skep_images::{
-    Auth, ImageError, ImageStore, Progress, ProgressStep, Resolution, Resolved, Transfer,
-};
+use skep_images::{Auth, ImageStore, Progress, ProgressStep, Resolution, Resolved, Transfer};
 use skep_wire::{pb, to_status};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -92,7 +90,7 @@ impl Progress for Reporter {
 pub(crate) fn with_progress<F, W>(work: W) -> ProgressStream
 where
     W: FnOnce(Reporter) -> F + Send + 'static,
-    F: Future<Output = std::result::Result<ImageInfo, ImageError>> + Send,
+    F: Future<Output = Result<ImageInfo>> + Send,
 {
     let (sender, receiver) = mpsc::channel(PROGRESS_WAITING_MAX);
     let reporter = Reporter { sender: sender.clone(), reported: Mutex::default() };
@@ -101,7 +99,7 @@ where
             Ok(image) => {
                 Ok(pb::ImageProgress { image: Some((&image).into()), ..Default::default() })
             }
-            Err(error) => Err(to_status(&Error::from(error))),
+            Err(error) => Err(to_status(&error)),
         };
         // The transfer is complete even if the client has disconnected.
         let _ = sender.send(last).await;

@@ -108,13 +108,34 @@ impl Swarm {
 
     /// On a manager, replicates a locally loaded image to the swarm's managers.
     pub async fn publish_image(&self, tag: &str, image: &ImageInfo, by: Caller) -> Result<()> {
+        self.put_image(tag, image, false, by).await
+    }
+
+    /// Records that a loaded name was pushed, and so means its registry's image from now on.
+    pub(crate) async fn note_push(&self, tag: &str, by: Caller) -> Result<()> {
+        let Some((name, image)) = self.images().loaded(tag).filter(|_| !tag.contains('@')) else {
+            return Ok(());
+        };
+        match self.manager().await {
+            Some(_) => self.put_image(tag, &image, true, by).await,
+            None => Ok(self.images().mark_pushed(name).await?),
+        }
+    }
+
+    async fn put_image(
+        &self,
+        tag: &str,
+        image: &ImageInfo,
+        is_pushed: bool,
+        by: Caller,
+    ) -> Result<()> {
         let Some(mut control) = self.control(by).await else { return Ok(()) };
         let name = self.images().loaded(tag).map_or_else(|| tag.to_owned(), |(name, _)| name);
         let from = match &*self.state().await {
             State::Member(member) => member.place().advertise_addr,
             _ => return Ok(()),
         };
-        let request = pb::PutImageRequest { name, image: Some(image.into()), from };
+        let request = pb::PutImageRequest { name, image: Some(image.into()), from, is_pushed };
         control.put_image(request).await.map_err(|status| from_status(&status))?;
         Ok(())
     }

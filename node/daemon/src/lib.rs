@@ -60,6 +60,7 @@ mod tcp_client;
 mod tls;
 pub mod upgrade;
 mod validate;
+mod warnings;
 mod worker_only;
 
 pub use child_process::compile_if_asked;

@@ -3,11 +3,12 @@
 use std::io;
 use std::sync::Arc;
 
-use skep_api::{Error, OrderBy};
+use skep_api::{Error, Note, OrderBy};
 use skep_wire::{pb, to_status};
 use tonic::{Request, Response, Status};
 
 use crate::swarm::{State, Swarm};
+use crate::warnings;
 
 /// The names in a warning, which travels in a header.
 const NAMED_MAX: usize = 20;
@@ -31,26 +32,17 @@ pub(crate) async fn leave_warnings(swarm: &Swarm) -> Vec<String> {
     let mut stores = list(swarm).await.unwrap_or_default();
     stores.retain(|store| !store.incomplete);
     let name = |store: pb::StoreFiles| if store.name.is_empty() { store.id } else { store.name };
-    let stores = name_all(stores.into_iter().map(name).collect()).map(|stores| {
-        format!(
-            "only this node holds the data of these stores: {stores}; the files stay here, and the \
-             swarm adopts them if the node rejoins"
-        )
-    });
+    let stores = name_all(stores.into_iter().map(name).collect())
+        .map(|stores| warnings::sole_stores(stores));
     let mut volumes = swarm.volume_store().await.map(|all| all.list()).unwrap_or_default();
     volumes.retain(|volume| volume.anonymous_of.is_none());
     let volumes = name_all(volumes.into_iter().map(|volume| volume.name).collect());
-    let volumes =
-        volumes.map(|names| format!("only this node holds the data of these volumes: {names}"));
+    let volumes = volumes.map(|names| warnings::sole_volumes(names));
     let root = swarm.machine().data_dir.worker();
     let is_member =
         tokio::task::spawn_blocking(move || skep_worker::holds_replicated_stores(&root));
-    let replicas = is_member.await.unwrap_or_default().then(|| {
-        "this node holds a copy of the replicated stores, which stop without a majority of their \
-         nodes; check `skep store ls` on a manager before another node leaves"
-            .to_owned()
-    });
-    stores.into_iter().chain(volumes).chain(replicas).collect()
+    let replicas = is_member.await.unwrap_or_default().then(|| warnings::replicated_copy());
+    Note::texts(stores.into_iter().chain(volumes).chain(replicas))
 }
 
 async fn list(swarm: &Swarm) -> io::Result<Vec<pb::StoreFiles>> {

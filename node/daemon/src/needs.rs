@@ -203,6 +203,9 @@ impl Swarm {
     pub(crate) async fn remove_volume(&self, by: Caller, request: &pb::VolumeByName) -> Result<()> {
         let (volumes, name) = (self.volume_store().await?, &request.name);
         let volume = volumes.inspect(name)?;
+        if request.with_task && volume.kept_for.is_some() {
+            return Ok(volumes.remove_kept(name).await?);
+        }
         if volume.anonymous_of.is_none() && volume.used_by.is_empty() {
             match self.check_volume_removal(by, removal(name, request.force)).await {
                 Err(error) if request.force && error.kind == ErrorKind::Unavailable => {}

@@ -13,7 +13,7 @@ pub(crate) struct Api(UserChannel, NodeTarget);
 
 impl Api {
     pub(crate) fn new(channel: Channel) -> Self {
-        Self(user_channel(channel, None), NodeTarget::default())
+        Self(user_channel(channel, Default::default()), NodeTarget::default())
     }
 
     /// Clients whose [`Self::node`] is the one with this name, if there is one.

@@ -38,6 +38,7 @@ mod unsupported;
 mod usage;
 mod version;
 mod volume;
+mod warnings;
 
 use std::sync::LazyLock;
 

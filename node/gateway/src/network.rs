@@ -20,6 +20,7 @@ use crate::failure::Failure;
 use crate::filters::{Filters, Params, flag, passes, passes_flag, refuse};
 use crate::json::{Driver, Json, Map, Meta, is_zero, moment, or_null};
 use crate::source::Source;
+use crate::warnings;
 
 const OVERLAY: &str = "overlay";
 const SWARM: &str = "swarm";
@@ -250,13 +251,16 @@ impl Given {
             return refuse("ConfigFrom", "specify the settings directly");
         }
         let ignored = [
-            (self.enable_ipv6, "EnableIPv6 has no effect: addresses within a swarm are IPv4"),
-            (self.enable_ipv4 == Some(false), "EnableIPv4=false has no effect"),
-            (!self.ipam.options.is_empty(), "IPAM.Options has no effect"),
-            (self.options.keys().any(|key| key != "encrypted"), "Options has no effect"),
+            self.enable_ipv6
+                .then(|| warnings::unused_field("EnableIPv6", "addresses within a swarm are IPv4")),
+            (self.enable_ipv4 == Some(false)).then(|| warnings::unknown_field("EnableIPv4=false")),
+            (!self.ipam.options.is_empty()).then(|| warnings::unknown_field("IPAM.Options")),
+            self.options
+                .keys()
+                .any(|key| key != "encrypted")
+                .then(|| warnings::unknown_field("Options")),
         ];
-        let warnings = ignored.iter().filter_map(|&(is_set, warning)| is_set.then_some(warning));
-        Ok(warnings.collect::<Vec<_>>().join("; "))
+        Ok(Vec::from_iter(ignored.into_iter().flatten()).join("; "))
     }
 }
 

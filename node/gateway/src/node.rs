@@ -327,7 +327,7 @@ fn reachability(id: &str, all: &All) -> &'static str {
 
 /// What a node advertises, and the features that its release implies.
 fn capabilities(node: &skep_api::NodeDescription) -> BTreeSet<String> {
-    let is_current = node.level >= skep_api::membership::FEATURE_LEVEL;
+    let is_current = node.level >= skep_api::membership::PROTOCOL_LEVEL;
     let implied = skep_api::capability::IMPLIED.iter().filter(|_| is_current);
     node.capabilities.iter().cloned().chain(implied.map(|name| (*name).to_owned())).collect()
 }

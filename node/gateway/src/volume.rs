@@ -57,7 +57,7 @@ pub(crate) async fn inspect(
     params: Params,
 ) -> Result<impl IntoResponse, Failure> {
     let api = api.on_node(params.get(NODE))?;
-    let request = pb::VolumeByName { name: name.clone(), force: false };
+    let request = pb::VolumeByName { name: name.clone(), ..Default::default() };
     let volume = Volume::from(api.node().get_volume(request).await?.into_inner());
     let volume = volume.among(&earlier_copies(&api).await);
     Ok(crate::needs::inspected(&api, (pb::ResourceKind::Volume, &name), volume).await)
@@ -98,7 +98,7 @@ pub(crate) async fn remove(
     params: Params,
 ) -> Result<StatusCode, Failure> {
     let force = flag(&params, "force");
-    match api.node().remove_volume(pb::VolumeByName { name, force }).await {
+    match api.node().remove_volume(pb::VolumeByName { name, force, with_task: false }).await {
         Ok(_) => Ok(StatusCode::NO_CONTENT),
         Err(status) if status.code() == tonic::Code::FailedPrecondition => {
             Err(Failure::from(status).with_status(StatusCode::CONFLICT))

@@ -13,7 +13,7 @@ fn docker(daemon: &Daemon, args: &[&str]) -> Result<String> {
     run(daemon, args)?.ok()
 }
 
-fn run(daemon: &Daemon, args: &[&str]) -> Result<Finished> {
+pub(crate) fn run(daemon: &Daemon, args: &[&str]) -> Result<Finished> {
     let mut docker = Command::new("docker");
     docker.args(["-H", &daemon.host()]).args(args).env_remove("DOCKER_HOST");
     docker.env("HOME", daemon.dir().join("home")).current_dir(daemon.dir());
@@ -50,6 +50,11 @@ fn dockers_own_client_stops_and_starts_a_detached_container_under_one_id() -> Re
     }
     client("rm -f front")?;
     assert_eq!(client("ps -aq")?, "");
+    for (name, flags) in [("kept", "-f"), ("gone", "-f -v")] {
+        client(&format!("run -d --name {name} -v /own files:1 wait"))?;
+        client(&format!("rm {flags} {name}"))?;
+        assert_eq!(client("volume ls -q")?.lines().count(), 1, "{name}");
+    }
     Ok(())
 }
 

@@ -78,7 +78,15 @@ fn check_app(
         ("site", json!([]), &PATHS[..0]),
     ] {
         write_stack(daemon, &push_app(registry, reader)?, port, &exposed)?;
-        let warnings = run(deploy)?;
+        let mut warnings = run(deploy)?;
+        if exposed == json!(["site"]) {
+            let file = daemon.dir().join("app.yml");
+            let mut stack: Value = serde_json::from_slice(&fs::read(&file)?)?;
+            stack["services"]["web"]["deploy"]["labels"] =
+                json!({"skep.accept": warnings.danger_keys()?});
+            fs::write(file, stack.to_string())?;
+            warnings = run(deploy)?;
+        }
         let is_warned = warnings.stderr.contains("`/run/secrets/other` lies inside `/`");
         ensure!(is_warned == (exposed == json!(["site"])), "{exposed}: {}", warnings.stderr);
         warnings.ok()?;

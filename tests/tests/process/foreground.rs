@@ -86,13 +86,62 @@ fn a_standalone_task_keeps_its_logs_and_files_until_it_is_removed() -> Result<()
     let logs = wait_for("the run", || skep("logs f")?.ok(), |it| it.contains("/data/runs: xxx"))?;
     ensure!(logs.contains("cat /own/runs: xxx") && logs.contains("cat /runs: xxx"), "{logs}");
     assert_eq!(skep("cp f:/note -")?.ok()?, "hello");
-    skep("rm -f f")?.ok()?;
+    skep("rm -f -v f")?.ok()?;
     assert_eq!(skep("service ls -q")?.ok()?, "");
     let names = || -> Result<Vec<_>> {
         let entries = fs::read_dir(daemon.data().join("worker/volumes"))?.flatten();
         Ok(entries.filter(|it| it.path().is_dir()).map(|it| it.file_name()).collect())
     };
     wait_for("the files to be deleted", names, |names| names == &["data"]).map(drop)
+}
+
+#[test]
+fn anonymous_volumes_outlast_a_removal_until_a_prune() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    daemon.load("files", "files:1")?;
+    let skep = |line: &str| daemon.skep(&Vec::from_iter(line.split(' ')))?.ok();
+    for flags in ["--name kept", "--name gone --rm"] {
+        skep(&format!("run -d {flags} -v /own --stop-grace-period 1ms files:1 wait"))?;
+    }
+    skep("stop kept gone")?;
+    skep("rm kept")?;
+    let labels = || skep("volume ls --format {{.Labels}}");
+    wait_for("one volume", labels, |it| it.lines().count() == 1 && it.contains("anonymous"))?;
+    let prune = || skep("volume prune --force");
+    wait_for("the prune", prune, |it| it.contains("Deleted Volumes"))?;
+    assert_eq!(skep("volume ls -q")?, "");
+    Ok(())
+}
+
+#[test]
+fn an_interrupted_run_is_not_repeated_and_a_server_returns_only_after_an_orderly_stop() -> Result<()>
+{
+    let mut daemon = Daemon::start_swarm()?;
+    daemon.load("files", "files:1")?;
+    daemon.load("rt-http", "web:1")?;
+    let shows = |daemon: &Daemon, line: &str, text: &str| {
+        let shown = || daemon.skep(&Vec::from_iter(line.split(' ')))?.ok();
+        wait_for(text, shown, |it| it.contains(text)).map(drop)
+    };
+    let (acts, port) =
+        ("--stop-grace-period 1ms files:1 append /d/runs x wait", skep_tests::free_port()?);
+    shows(&daemon, &format!("run -d --name task -v task:/d {acts}"), "")?;
+    shows(&daemon, &format!("run -d --name job --mount src=job,dst=/d {acts}"), "")?;
+    shows(&daemon, &format!("run -d --name server -p {port}:80 web:1"), "")?;
+    shows(&daemon, "logs task", "append")?;
+    shows(&daemon, "logs job", "append")?;
+    daemon.stop()?;
+    daemon.restart()?;
+    for name in ["task", "job"] {
+        shows(&daemon, &format!("service ps --no-trunc {name}"), "its node restarted")?;
+        let runs = daemon.data().join(format!("worker/volumes/{name}/_data/runs"));
+        assert_eq!(fs::read_to_string(runs)?, "x");
+    }
+    let request = || daemon.run(Command::new("curl").args(["-s", &format!("127.0.0.1:{port}/")]));
+    wait_for("the server", request, |it| it.code == 0)?;
+    daemon.kill()?;
+    daemon.restart()?;
+    shows(&daemon, "service ps --no-trunc server", "its node restarted")
 }
 
 #[test]

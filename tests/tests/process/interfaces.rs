@@ -11,13 +11,16 @@ fn swarm() -> Result<Daemon> {
     Ok(daemon)
 }
 
-/// Creates the service `name`, which runs the guest's check of that name.
+/// Creates the service `name`, which runs the guest's check of that name. The guest imports an
+/// interface that nothing provides.
 fn create(daemon: &Daemon, name: &str) -> Result<Finished> {
     let command = format!(
         "service create --detach --name {name} --restart-condition none --env COLOR=red \
          --secret token --config motto guest:1 {name}"
     );
-    daemon.skep(&command.split(' ').collect::<Vec<_>>())
+    let args = Vec::from_iter(command.split(' '));
+    let first = daemon.skep(&args)?;
+    if first.danger_keys().is_ok() { daemon.skep_accepting(&args) } else { Ok(first) }
 }
 
 fn wait_for_output(daemon: &Daemon, command: &[&str], text: &str) -> Result<String> {
@@ -72,8 +75,10 @@ fn sqlite_returns_every_type_of_value() -> Result<()> {
 }
 
 #[test]
-fn a_missing_import_warns_at_deploy_and_traps_when_called() -> Result<()> {
+fn a_missing_import_stops_the_deploy_and_traps_when_called() -> Result<()> {
     let daemon = swarm()?;
+    daemon.skep(&["service", "create", "--name", "missing", "guest:1"])?.danger_keys()?;
+    assert_eq!(daemon.skep(&["service", "ls", "-q"])?.ok()?, "");
     let created = create(&daemon, "missing")?;
     assert_eq!(created.code, 0, "{}", created.stderr);
     assert!(created.stderr.contains("office:printer/status@1.0.0"), "{}", created.stderr);

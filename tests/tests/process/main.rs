@@ -20,6 +20,7 @@ mod composition;
 mod confinement;
 mod cpu_time;
 mod crash;
+mod dangers;
 mod dashboards;
 mod databases;
 mod density;

@@ -87,6 +87,14 @@ fn modules_load_as_in_node_in_javascript() -> Result<()> {
         ensure!(message != "Loaded image" || !output.contains("Warning"), "{output}");
     }
 
+    let preload = r#"mkdir hook; cd hook; echo 'console.log(1)' > a.js
+        echo '{"scripts": {"start": "node -r absent-guard a.js"}}' > package.json; ! skep build -t app:2 2>&1"#;
+    let refused = shell(&daemon, preload)?;
+    ensure!(
+        refused.contains("absent-guard is not loaded") && refused.contains("SKEP_ACCEPT="),
+        "{refused}"
+    );
+
     let typescript = "skep build -t app:3 workspace/app >&2; skep run --rm app:3 node src/index.ts";
     assert_eq!(
         shell(&daemon, typescript)?,
@@ -129,10 +137,21 @@ fn the_build_script_runs_when_its_inputs_change_in_javascript() -> Result<()> {
     let failed =
         shell(&daemon, "echo 'throw 1' > built/make.js; ! skep build -t app:1 built 2>&1")?;
     ensure!(failed.contains("`npm run build` failed"), "{failed}");
-    // A project whose compiler is not installed deployed before Skep ran build scripts.
+    // Its sources could run, but a compiler has found a mistake in them.
     let script = "cd built; mkdir src; echo 'console.log(3 as number)' > src/server.ts
-        sed -i 's/node make.js/missing-compiler/' package.json; skep build -t app:1 . 2>&1";
-    ensure!(shell(&daemon, script)?.contains("running src/server.ts without that build"));
+        printf '#!/bin/sh\nexit 2' > ../tsc; chmod +x ../tsc; sed -i 's/node make.js/tsc/' package.json
+        ! PATH=$PWD/..:$PATH skep build -t app:1 . 2>&1";
+    let failed = shell(&daemon, script)?;
+    ensure!(
+        failed.contains("`npm run build` failed") && !failed.contains("SKEP_ACCEPT"),
+        "{failed}"
+    );
+    let script =
+        "sed -i 's/\"tsc/\"missing-compiler/' built/package.json; ! skep build -t app:1 built 2>&1";
+    let refused = shell(&daemon, script)?;
+    ensure!(refused.contains("running src/server.ts without that build"), "{refused}");
+    let (_, key) = refused.split_once("SKEP_ACCEPT=").context(refused.clone())?;
+    shell(&daemon, &format!("SKEP_ACCEPT={} skep build -t app:1 built", &key[..8]))?;
     assert_eq!(run()?, "3\n");
     Ok(())
 }

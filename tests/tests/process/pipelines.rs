@@ -117,7 +117,24 @@ fn a_deploy_takes_the_digests_of_another_stack() -> Result<()> {
     compose(&daemon, "image: staging-web, deploy: {placement: {constraints: [node.labels.a==b]}}")?;
     admin("stack deploy -d unplaced")?.ok()?;
     let printed = admin("stack deploy -d --images-from unplaced shop")?.refused()?;
-    ensure!(printed.contains("unplaced_web: none of its tasks is running"), "{printed}");
+    ensure!(printed.contains("unplaced_web: its last deploy has"), "{printed}");
+    Ok(())
+}
+
+#[test]
+fn a_promotion_leaves_no_drift_and_takes_no_release_that_was_rolled_back() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    let admin = |line: &str| run(&daemon, "", line);
+    daemon.load("hello-http", "web:1")?;
+    let policy = "deploy: {update_config: {monitor: 1ms, failure_action: rollback}, \
+                  rollback_config: {monitor: 1ms}}";
+    compose(&daemon, &format!("image: 'web:1', {policy}"))?;
+    admin("stack deploy staging")?.ok()?;
+    admin("stack deploy --images-from staging shop")?.ok()?;
+    admin("stack deploy --dry-run --exit-code shop")?.ok()?;
+    admin("service update --image web:missing staging_web")?.refused()?;
+    let printed = admin("stack deploy --images-from staging shop")?.refused()?;
+    ensure!(printed.contains("staging_web: its last deploy was rolled back"), "{printed}");
     Ok(())
 }
 

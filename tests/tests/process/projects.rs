@@ -117,6 +117,10 @@ fn a_start_script_gets_its_env_file_its_database_and_both_programs_in_javascript
         shell(&daemon, &format!("cd shop; {edit}; {deploy}"))?;
         wait_for("both programs", || Ok(http::get(port, "/")?.body), |body| body == expected)?;
     }
+    let added = "cd shop; echo 'services: {web: {build: .}}' > own.yaml; ! skep stack deploy --build -c own.yaml shop 2>&1";
+    let refusal = shell(&daemon, added)?;
+    ensure!(refusal.contains("shop_web would lose the file /app/.env"), "{refusal}");
+    ensure!(refusal.contains("in the volume shop_sqlite"), "{refusal}");
     let script = format!("cd shop; sed -i 's/node migrate.js/psql/' package.json; ! {deploy}");
     let refusal = shell(&daemon, &script)?;
     ensure!(

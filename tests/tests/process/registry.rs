@@ -127,10 +127,10 @@ fn a_registry_with_a_password_serves_clients_that_have_it() -> Result<()> {
 }
 
 #[test]
-fn a_deploy_warns_and_keeps_its_digest_while_the_registry_is_down() -> Result<()> {
+fn a_deploy_of_a_tag_fails_while_the_registry_is_down() -> Result<()> {
     let registry = Registry::start(Access::Open)?;
-    let image = push_hello(&Daemon::start()?, &registry)?;
     let daemon = Daemon::start_swarm()?;
+    let image = push_hello(&daemon, &registry)?;
     let compose = format!("services:\n  web: {{image: '{image}', deploy: {{replicas: 0}}}}\n");
     fs::write(daemon.dir().join("stack.yml"), compose)?;
     let run =
@@ -138,23 +138,32 @@ fn a_deploy_warns_and_keeps_its_digest_while_the_registry_is_down() -> Result<()
     let pinned =
         || run("service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} app_web")?.ok();
     run("stack deploy -d -c stack.yml app")?.ok()?;
-    run(&format!("image pull {image}"))?.ok()?;
+    let pushed = pinned()?;
+    let pipeline = Daemon::start()?;
+    pipeline.load("rt-http", &image)?;
+    pipeline.skep(&["image", "push", &image])?.ok()?;
+    run("stack deploy -d -c stack.yml app")?.ok()?;
     let before = pinned()?;
+    assert_ne!(before, pushed);
     drop(registry);
 
-    let warning = format!("image {image} may be outdated: registry `127.0.0.1:");
-    let warns = |line: &str| {
-        let finished = run(line)?;
-        ensure!(finished.stderr.contains(&warning), "{line}: {}", finished.stderr);
-        finished.ok().map(drop)
-    };
-    warns(&format!("service create -d --replicas 0 --name other {image}"))?;
+    let refusal = format!("cannot find the current image of {image}: registry `127.0.0.1:");
+    for line in [
+        &format!("service create -d --replicas 0 --name other {image}"),
+        "stack deploy --dry-run -c stack.yml app",
+        "stack deploy -d -c stack.yml app",
+        &format!("service update -d --image {image} app_web"),
+    ] {
+        let refused = run(line)?.refused()?;
+        ensure!(refused.contains(&refusal), "{line}: {refused}");
+    }
     let distribution = http::get_unix(&daemon.socket(), &format!("/distribution/{image}/json"))?;
     assert_eq!(distribution.status, 503, "{distribution:?}");
-    warns("stack deploy --dry-run -c stack.yml app")?;
-    warns("stack deploy -d -c stack.yml app")?;
-    warns(&format!("service update -d --image {image} app_web"))?;
+    run("stack deploy -d --resolve-image changed -c stack.yml app")?.ok()?;
     assert_eq!(pinned()?, before);
+    daemon.load("hello-http", &image)?;
+    run("stack deploy -d -c stack.yml app")?.ok()?;
+    assert_eq!(pinned()?, pushed);
     Ok(())
 }
 

@@ -210,7 +210,7 @@ fn a_device_waits_for_its_pin_and_its_window() -> Result<()> {
         (hour + 4) % 24
     ))?;
     skep("node pin device")?;
-    let printed = fleet.upgrade(&[&fleet.release])?.ok()?;
+    let printed = fleet.upgrade(&[&fleet.release])?.refused()?;
     ensure!(printed.contains("running: 1 of 2 nodes upgraded (pinned: 1)"), "{printed}");
     skep("node unpin device")?;
     wait_for("the window", || skep("swarm upgrade status"), |it| it.contains("an update window"))?;

@@ -265,6 +265,52 @@ fn a_detached_stack_is_reachable_and_keeps_its_data_until_down_volumes() -> Resu
 }
 
 #[test]
+fn a_moved_project_keeps_its_data_and_a_second_checkout_gets_none() -> Result<()> {
+    let project = Project::new("state")?;
+    let (first, second) = (project.root.path().join("first"), project.root.path().join("second"));
+    for directory in [&first, &second] {
+        fs::create_dir(directory)?;
+        fs::copy(guest("files")?, directory.join("app.wasm"))?;
+        let service = "build: app.wasm, command: [wait], deploy: {update_config: {monitor: 1ms}}";
+        fs::write(
+            directory.join("compose.yaml"),
+            format!("{{name: notes, services: {{app: {{{service}}}}}}}"),
+        )?;
+    }
+    let skep = |directory: &PathBuf, line: &str| {
+        skep_tests::run(project.command(line)?.current_dir(directory), b"", LIMIT)?.ok()
+    };
+    skep(&first, "up -d")?;
+    skep(&first, "--context up volume create kept")?;
+    skep(&first, "down")?;
+    skep(&second, "up -d")?;
+    let of_second = skep(&second, "--context up volume ls -q");
+    skep(&second, "down")?;
+    assert_eq!(of_second?, "");
+    fs::rename(&first, project.root.path().join("project"))?;
+    project.skep("up -d")?.ok()?;
+    assert_eq!(project.skep("--context up volume ls -q")?.ok()?, "kept\n");
+    Ok(())
+}
+
+#[test]
+fn a_volume_that_skep_gave_is_not_dropped_after_the_node_has_stopped() -> Result<()> {
+    let project = Project::new("state")?;
+    fs::copy(guest("files")?, project.at("app.wasm"))?;
+    let service = "build: app.wasm, command: [wait], deploy: {update_config: {monitor: 1ms}}";
+    let given = "volumes: ['sqlite:/var/lib/sqlite']}}, volumes: {sqlite: {}}}";
+    fs::write(project.at("compose.yaml"), format!("{{services: {{web: {{{service}, {given}"))?;
+    project.skep("up -d")?.ok()?;
+    project.skep("down")?.ok()?;
+    fs::write(project.at("compose.yaml"), format!("services: {{app: {{{service}}}}}"))?;
+    let refused = project.skep("up -d")?.refused()?;
+    let (fix, key) = refused.split_once("SKEP_ACCEPT=").context(refused.clone())?;
+    ensure!(fix.contains("`volumes: [sqlite:/var/lib/sqlite]`"), "{refused}");
+    skep_tests::run(project.command("up -d")?.env("SKEP_ACCEPT", &key[..8]), b"", LIMIT)?.ok()?;
+    project.skep("up -d")?.ok().map(drop)
+}
+
+#[test]
 fn another_reading_of_the_files_does_not_part_a_service_from_its_data() -> Result<()> {
     let project = Project::new("state")?;
     fs::copy(guest("files")?, project.at("app.wasm"))?;

@@ -23,7 +23,7 @@ fn an_update_waits_for_the_local_window_and_the_lock_unless_it_is_overridden() -
         ensure!(said.stderr.contains("held back on 1 of 1 nodes"), "{update}: {}", said.stderr);
         let has_notice = said.stderr.contains("keeps its version until the update window");
         ensure!(has_notice || reason != "window", "{update}: {}", said.stderr);
-        said.ok()?;
+        ensure!(said.code == 4, "{update}: {said:?}");
         let shown = skep("node targets --format {{.State}}/{{.Held}}")?;
         ensure!(shown.trim() == format!("waiting/{reason}"), "{update}: {shown}");
         Ok(())

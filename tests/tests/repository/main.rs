@@ -16,3 +16,4 @@ mod tidy;
 mod typed_errors;
 mod typed_state;
 mod variables;
+mod warnings;

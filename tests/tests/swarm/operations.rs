@@ -19,11 +19,17 @@ fn ids(tasks: &[Task]) -> Vec<&str> {
     tasks.iter().map(|task| task.id.as_str()).collect()
 }
 
-/// Runs `swarm init --restore` with a key as standard input.
+/// Runs `swarm init --restore` with a key as standard input, and approves the workers.
 fn restore(swarm: &Swarm, node: &str, file: &str, key: &str) -> Result<skep_tests::Finished> {
     let address = swarm[node].address().to_string();
     let args = ["swarm", "init", "--restore", file, "--advertise-addr", &address];
-    swarm[node].skep_input(&args, key.as_bytes())
+    let restored = swarm[node].skep_input(&args, key.as_bytes())?;
+    if restored.code == 0 {
+        let waiting = swarm[node].skep(&["node", "pending", "--format={{.Hostname}}"])?.ok()?;
+        ensure!(waiting.lines().count() == 2, "{waiting}");
+        swarm[node].skep(&["node", "approve", "w1", "w2"])?.ok()?;
+    }
+    Ok(restored)
 }
 
 #[test]

@@ -177,6 +177,9 @@ fn stores_are_adopted_after_a_restore_and_a_rejoin() -> Result<()> {
     let address = swarm["m1"].address().to_string();
     let restore = ["swarm", "init", "--restore", &backup, "--advertise-addr", &address];
     swarm["m1"].skep_input(&restore, key.as_bytes())?.ok()?;
+    let seen = || swarm["w1"].skep(&["info"]).map(|it| it.stdout + &it.stderr + &swarm["w1"].log());
+    wait_for("the worker's refusal", seen, |it| it.contains("waits for approval"))?;
+    skep(&swarm, "node approve w1")?;
     let has_its_data = |swarm: &Swarm| -> Result<()> {
         let expected = "service:app/default:Available\nservice:app/own@w1:Available\n";
         let list = || skep(swarm, "store ls --format {{.Name}}:{{.Status}}");

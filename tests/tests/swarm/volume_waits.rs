@@ -74,6 +74,28 @@ fn a_missing_volume_is_awaited_until_it_is_attached_restored_or_abandoned() -> R
 }
 
 #[test]
+fn a_run_gets_the_data_or_is_refused_and_a_job_waits_for_it() -> Result<()> {
+    let (mut swarm, mut last) = (start(1)?, 0);
+    swarm.load("files", "files:1")?;
+    write_until_on(&swarm, "w1", &mut last)?;
+    let listed = skep(&swarm, "run --rm -v data:/data files:1 ls /data")?.ok()?;
+    assert_eq!(listed, "ls /data: count\n");
+    let refusal = skep(&swarm, "run -d -v data:/data files:1 wait")?.refused()?;
+    ensure!(refusal.contains("volume data is on node w1"), "{refusal}");
+
+    swarm["w1"].stop()?;
+    problem(&swarm, "volume-unavailable")?;
+    let job = "--name job --mode replicated-job --mount src=data,dst=/data files:1 ls /data";
+    skep(&swarm, &format!("service create -d {job}"))?.ok()?;
+    let waits = |it: &String| it.contains("waiting for volume data on w1");
+    wait_for("the wait", || skep(&swarm, "service ps --no-trunc job")?.ok(), waits)?;
+    swarm["w1"].restart()?;
+    wait_for("the job", || skep(&swarm, "service logs --raw job")?.ok(), |it| *it == listed)?;
+    ensure!(!volumes(&swarm, "m1").join("data").exists(), "an empty copy was created");
+    Ok(())
+}
+
+#[test]
 fn the_last_copy_of_a_volume_outlasts_a_prune_and_a_removal_by_name() -> Result<()> {
     let (swarm, mut last) = (start(1)?, 0);
     write_until_on(&swarm, "w1", &mut last)?;
@@ -145,7 +167,8 @@ fn a_task_runs_again_on_its_drained_node_if_its_copy_fails() -> Result<()> {
 fn a_restore_ignores_the_backup_of_a_leftover_that_a_later_move_has_replaced() -> Result<()> {
     let swarm = Swarm::form(1, 1)?;
     swarm.load("rt-http", "web:1")?;
-    let web = "image: 'web:1', volumes: ['data:/data'], deploy: {update_config: {monitor: 1ms}}";
+    let deploy = "update_config: {monitor: 1ms}, placement: {max_replicas_per_node: 1}";
+    let web = format!("image: 'web:1', volumes: ['data:/data'], deploy: {{{deploy}}}");
     let compose = format!("{{volumes: {{data: {{name: data}}}}, services: {{web: {{{web}}}}}}}");
     let note = |node| volumes(&swarm, node).join("data/_data/note");
     skep(&swarm, "node update --availability pause m1")?.ok()?;

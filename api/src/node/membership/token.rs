@@ -7,7 +7,7 @@ use zeroize::Zeroizing;
 
 use crate::{Digest, Error, Result, SecretBytes};
 
-const TOKEN_PREFIX: &str = "SWMTKN-1-";
+const TOKEN_PREFIX: &str = crate::SecretFormat::JOIN_TOKEN.prefix;
 /// The length of an encoded digest: 36^50 is a little more than 2^256.
 const DIGEST_CHARS: usize = 50;
 /// The length of an encoded secret: 36^25 is a little more than 2^128.

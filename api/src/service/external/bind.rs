@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use super::known::short_name;
 use super::{ExternalServer, KnownServer, ServerProtocol, parse_list, parse_port};
-use crate::{ComponentSpec, Probe, Resources, RestartPolicy, ServiceOption, ServiceSpec, excerpt};
+use crate::{
+    ComponentSpec, Note, Probe, Resources, RestartPolicy, ServiceOption, ServiceSpec, excerpt,
+};
 
 /// It is not the default, so it does not grow during a long outage.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
@@ -31,7 +33,7 @@ const NAMES_MAX: usize = 8;
 impl ExternalServer {
     /// Removes the settings that cannot apply from a spec with a valid option, and returns the
     /// notices for the user. A second call changes nothing.
-    pub fn bind(spec: &mut ServiceSpec) -> Vec<String> {
+    pub fn bind(spec: &mut ServiceSpec) -> Vec<Note> {
         record_ports(spec);
         let Some(server) = Self::of(spec) else { return Vec::new() };
         let routes = server.addresses.iter().map(|address| {
@@ -46,14 +48,17 @@ impl ExternalServer {
         };
         let unapplied = [strip_component(&mut spec.task.component), strip_service(spec)].concat();
         let name = &spec.name;
-        let mut notices =
-            vec![format!("service {name} is external: {routes}, and its health check is {check}")];
+        let mut notices = vec![is_external(name, routes, check)];
         if !unapplied.is_empty() {
-            let list = unapplied.join("; ");
-            notices.push(format!("service {name}: not applied to the external server: {list}"));
+            notices.push(not_applied(name, unapplied.join("; ")));
         }
         notices
     }
+}
+
+crate::warnings! {
+    note is_external(name, routes, check) = "service {name} is external: {routes}, and its health check is {check}";
+    note not_applied(name, settings) = "service {name}: not applied to the external server: {settings}";
 }
 
 /// Writes into the option the service's ports that only the removed settings state.

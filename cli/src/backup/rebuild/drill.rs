@@ -107,7 +107,7 @@ async fn drill(connected: &Client, args: &BackupDrill) -> CliResult<()> {
         ));
     }
     if !args.abandon.is_empty() {
-        out::note(&format!("warning: the drill does not cover {}", args.abandon.join(", ")));
+        out::warn(crate::warnings::outside_drill(args.abandon.join(", ")));
     }
     let seconds = began.elapsed().as_secs();
     out::line(&format!("The drill passed in {seconds}s. It started no task and changed no backup."))

@@ -369,7 +369,7 @@ fn label(item: &pb::PendingRestore) -> String {
 
 fn conclude(status: &pb::RebuildStatus, failures: usize, lost_images: &[String]) -> CliResult<()> {
     for item in status.pending.iter().filter(|item| item.node.is_empty()) {
-        out::note(&format!("warning: {} is waiting for a node", label(item)));
+        out::warn(crate::warnings::waits_for_node(label(item)));
     }
     if failures > 0 {
         return Err(CliError::new(format!(

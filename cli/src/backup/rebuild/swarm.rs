@@ -114,7 +114,7 @@ async fn open(
         if on_damage == OnDamage::NameOlder {
             return Err(with_usable(error, older.time));
         }
-        out::note(&format!("warning: {error}; using the state of {}", older.time));
+        out::warn(crate::warnings::older_state(error, older.time));
         return Ok(Some(Chosen::new(source, older, header, at).await));
     }
     let cause = header.as_ref().err().and_then(|error| error.get_ref()?.downcast_ref::<Error>());
@@ -200,7 +200,7 @@ pub(super) async fn load_images(
         match loaded {
             Ok(()) => {}
             Err(_) if abandon.iter().any(|it| is_named(image, it)) => {
-                out::note(&format!("warning: no image {name}"))
+                out::warn(crate::warnings::missing_image(name))
             }
             Err(_) if is_missing && is_removed => warnings::print_deleted(&format!("image {name}")),
             Err(error) if is_lost => {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{StoreIdentity, Time};
+use skep_api::{Note, StoreIdentity, Time};
 use skep_backup::StateHeader;
 use skep_backup::layout::Subject;
 use skep_wire::pb;
@@ -11,37 +11,29 @@ use super::Chosen;
 use crate::backup::mounts::{mounted, sources};
 use crate::client::Client;
 use crate::error::CliResult;
-use crate::{out, queries};
+use crate::{out, queries, warnings};
 
 /// The state may not know the node of a per-node store either, so no successor is chosen for it.
-pub(super) fn unplaced(name: &str, at: Option<Time>) -> String {
+pub(super) fn unplaced(name: &str, at: Option<Time>) -> Note {
     let shared = StoreIdentity::split_name(name).0;
     let to = at.map(|at| format!(" --to {at}")).unwrap_or_default();
-    format!(
-        "warning: store {name} is newer than the restored state, and is not restored; if its node \
-         is lost, run `skep store restore {name}{to} --as {shared}@NODE --key-file FILE --force`"
-    )
+    warnings::unplaced_store(name, to, shared)
 }
 
 pub(super) fn print_deleted(what: &str) {
-    out::note(&format!("warning: {what} is not restored: it was removed later, and has no backup"));
+    out::warn(warnings::removed_later(what));
 }
 
 pub(super) fn print_thinned(what: &str, oldest: Time) {
-    out::note(&format!(
-        "warning: {what} is not restored: the oldest backup that is kept for its tenant is from \
-         {oldest}; `skep restore` gives that one or a later one"
-    ));
+    out::warn(warnings::thinned_backup(what, oldest));
 }
 
 /// Says what became of the credentials that were revoked after the chosen state.
 pub(super) fn print_credentials(chosen: &Chosen, keeps: bool) {
     match (chosen.newest_credentials(), &chosen.header.credentials) {
-        (None, _) => out::note(crate::swarm::backup::revocations_unknown(keeps)),
+        (None, _) => out::warn(crate::swarm::backup::revocations_unknown(keeps)),
         (Some(newest), Some(own)) if own.is_subset(newest) => {}
-        _ => out::note(
-            "note: credentials, tokens and invitations that were revoked later stay revoked",
-        ),
+        _ => out::warn(warnings::still_revoked()),
     }
 }
 
@@ -53,9 +45,7 @@ pub(super) async fn print_fresh_starts(client: &Client, header: &StateHeader) ->
     let saved = BTreeSet::from_iter(sources(client, &specs, saved).await?.into_values());
     for name in BTreeSet::from_iter(specs.into_iter().flat_map(mounted)) {
         if !name.is_empty() && !saved.contains(name) {
-            out::note(&format!(
-                "warning: volume {name} has no backup; `skep problems` lists the tasks that wait for it"
-            ));
+            out::warn(warnings::volume_without_backup(name));
         }
     }
     Ok(())
@@ -72,10 +62,7 @@ pub(super) fn print_omitted(chosen: &Chosen) {
         _ => None,
     });
     for name in BTreeSet::from_iter(unused) {
-        out::note(&format!(
-            "warning: volume {name} is not restored, because it was removed or not backed up at that time; \
-             `skep restore volume` gives its last backup"
-        ));
+        out::warn(warnings::volume_not_in_state(name));
     }
     let of_new_tenants = chosen.source.own().1.all().flatten().filter(|it| {
         it.ordinal > chosen.state.ordinal
@@ -87,7 +74,7 @@ pub(super) fn print_omitted(chosen: &Chosen) {
         _ => None,
     });
     for name in BTreeSet::from_iter(names) {
-        out::note(&format!("warning: {name} is not restored: its tenant is newer than the state"));
+        out::warn(warnings::data_of_later_tenant(name));
     }
     let Some(at) = chosen.at else { return };
     if chosen.later.is_some() {
@@ -108,10 +95,7 @@ pub(super) fn print_not_set_back(
     let volumes = BTreeSet::from_iter(header.volumes.iter().map(|(name, _)| name));
     let settled = BTreeSet::from_iter(pending.iter().map(|item| &item.name).chain(abandon));
     for name in header.stores.iter().chain(volumes).filter(|name| !settled.contains(name)) {
-        out::note(&format!(
-            "warning: {name} is not set back to {at}: a node that still has it keeps its newer \
-             data; use `skep restore store --to` or `skep restore volume --to`"
-        ));
+        out::warn(warnings::not_set_back(name, at));
     }
 }
 
@@ -120,7 +104,7 @@ pub(super) async fn print_unavailable(client: &Client) -> CliResult<()> {
     let stores = client.stores().list_stores(pb::ListStoresRequest {}).await?.into_inner().stores;
     let warnings = stores.into_iter().filter(|store| !store.available).flat_map(|it| it.warnings);
     for warning in BTreeSet::from_iter(warnings) {
-        out::note(&format!("warning: {warning}"));
+        out::warn(warnings::condition(warning));
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use super::{jobs, new_undo};
 use crate::backup_save::is_transient;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::out;
+use crate::{out, warnings};
 
 /// Returns `None` after a dry run.
 pub(super) async fn run(
@@ -20,7 +20,7 @@ pub(super) async fn run(
     let (deployed, notes) = jobs::without_runs(&saved.services, &existing);
     notes.iter().for_each(|note| out::note(note));
     let services = deployed.iter().map(Into::into).collect();
-    let request = pb::DeployStackRequest { services, ..saved.request.clone() };
+    let request = pb::DeployStackRequest { services, is_restore: true, ..saved.request.clone() };
     let shown = Box::pin(show_warnings(client, saved, &request)).await?;
     if !Box::pin(saved.prepare(client, &mut data)).await? {
         return Ok(None);
@@ -61,10 +61,7 @@ async fn show_warnings(
     let warnings = match client.control().deploy_stack(trial).await {
         Ok(response) => response.into_inner().warnings,
         Err(status) if is_transient(&status) => return Err(status.into()),
-        Err(status) => vec![format!(
-            "warning: cannot tell whether the restore removes a route's protection: {}",
-            CliError::from(status).message
-        )],
+        Err(status) => vec![warnings::unknown_losses(CliError::from(status).message).into()],
     };
     warnings.iter().for_each(|warning| out::note(warning));
     Ok(warnings)

@@ -10,6 +10,8 @@
 
 use skep_api::{Dependency, DependencyCondition, Mode, ServiceSpec};
 
+use crate::warnings;
+
 /// The services to deploy, and a note for each difference from `saved`.
 pub(super) fn without_runs(
     saved: &[ServiceSpec],
@@ -39,7 +41,7 @@ pub(super) fn without_runs(
                 ));
             }
             Mode::Global | Mode::GlobalJob => {
-                notes.push(format!("warning: global job {name} would run again, and is left out"));
+                notes.push(warnings::global_job_left_out(name).into());
                 continue;
             }
         }

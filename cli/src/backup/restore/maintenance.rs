@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use skep_api::{RouteSpec, ServiceSpec};
 
+use crate::warnings;
+
 /// Gives the routes of `services` the maintenance of the `present` ones. Returns lines for the plan.
 pub(super) fn keep(present: &[RouteSpec], services: &mut [ServiceSpec]) -> BTreeSet<String> {
     let (mut lines, mut restored) = (BTreeSet::new(), Vec::new());
@@ -22,9 +24,7 @@ pub(super) fn keep(present: &[RouteSpec], services: &mut [ServiceSpec]) -> BTree
         serving(all, route).is_some_and(|it| it.maintenance.is_some())
     };
     for route in present.iter().filter(|it| is_closed(present, it) && !is_closed(&restored, it)) {
-        lines.insert(format!(
-            "warning: route {route} did not exist then, so its maintenance ends if it is removed"
-        ));
+        lines.insert(warnings::ended_maintenance(route).into());
     }
     lines
 }

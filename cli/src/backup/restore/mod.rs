@@ -33,7 +33,7 @@ use crate::objects::print_actions;
 use crate::output_file::OutputFile;
 use crate::progress::{self, After};
 use crate::transfer::blocking;
-use crate::{out, system};
+use crate::{out, system, warnings};
 
 /// One line of a plan.
 pub(super) struct Step {
@@ -76,8 +76,8 @@ async fn open_for_swarm(
     let status = status.into_inner();
     match flushed {
         _ if status.set != source.own().0 => {}
-        Ok(gaps) => gaps.iter().for_each(|gap| out::note(&format!("warning: {gap}"))),
-        Err(error) if no_save => out::note(&format!("warning: {error}")),
+        Ok(gaps) => gaps.iter().for_each(|gap| out::warn(warnings::condition(gap))),
+        Err(error) if no_save => out::warn(warnings::condition(error)),
         Err(error) => {
             return Err(error.hint(
                 "nothing was changed; see `skep backup status`, or add `--no-save` to restore \

@@ -15,7 +15,7 @@ use crate::backup::status::FAILOVER_MAX;
 use crate::backup_save::is_transient;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::out;
+use crate::{out, warnings};
 
 /// The time between two requests for the status.
 const POLL: Duration = Duration::from_millis(100);
@@ -41,9 +41,7 @@ pub(super) async fn run(
     let earlier = begin(client, &trial).await?;
     earlier.plan.iter().for_each(|line| out::note(line));
     if earlier.is_saved && !earlier.keeps_data && saved.keeps_data {
-        out::note(
-            "warning: an interrupted restore may have replaced some of the data that is kept",
-        );
+        out::warn(warnings::interrupted_restore());
     }
     if !Box::pin(saved.prepare(client, &mut data)).await? {
         return Ok(None);
@@ -67,7 +65,7 @@ pub(super) async fn run(
     done.warnings.retain(|warning| !earlier.plan.contains(warning));
     // Otherwise the next seconds would have the restored data and the later code in the backups.
     if let Err(error) = attempt.undo.save(client, Vec::new(), true).await {
-        out::note(&format!("warning: the stack is restored, but {}", error.message));
+        out::warn(warnings::unsaved_result(&error.message));
     }
     Ok(Some(done))
 }
@@ -115,9 +113,7 @@ impl Attempt<'_> {
                 self.undo.print_with("stack", &self.saved.args.name, &flags, time);
             }
             None if self.undo.is_wanted => {
-                out::note(
-                    "warning: this restore cannot be undone: its first attempt saved nothing",
-                );
+                out::warn(warnings::first_attempt_unsaved());
             }
             _ => {}
         }

@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 
-use skep_api::{Id, Node, OrderBy, Service, ServiceSpec, Time};
+use skep_api::{Id, Node, Note, OrderBy, Service, ServiceSpec, Time};
 use skep_backup::layout::{Snapshot, Subject};
 use skep_backup::{StateHeader, StateImage};
 use skep_wire::pb;
@@ -32,7 +32,7 @@ use crate::backup_save::is_named;
 use crate::backup_source::{Source, displaced};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::out;
+use crate::{out, warnings};
 
 /// A stack in a backed-up state.
 pub(super) struct SavedStack<'a> {
@@ -94,9 +94,7 @@ impl Data {
                 undo.print("volume", &volume.destination(), time);
             } else if saved.is_none() && undo_time.is_some() && volume.step.exists {
                 let name = &volume.name;
-                out::note(&format!(
-                    "warning: volume {name} was not saved, because backups are disabled"
-                ));
+                out::warn(warnings::unsaved_volume(name));
             }
         }
         Ok(())
@@ -116,7 +114,7 @@ pub(super) async fn find<'a>(
         source.interruption.clear();
         let (header, stacks) = match source.stacks(state.name(set)).await {
             Err(error) if !source.interruption.has_occurred() => {
-                out::note(&format!("warning: skipping the state of {}: {error}", state.time));
+                out::warn(warnings::unreadable_state(state.time, &error));
                 damage.get_or_insert(error);
                 continue;
             }
@@ -142,7 +140,7 @@ pub(super) async fn find<'a>(
             continue;
         }
         at.into_iter().for_each(|at| warn_if_thinned(source, (set, state), at));
-        warnings.iter().for_each(|warning| out::note(&format!("warning: {warning}")));
+        warnings.iter().for_each(|warning| out::warn(warnings::condition(warning)));
         let present = crate::stack::list_services(client, name).await?;
         secrets::keep_current(client, &present, &mut request.secrets, &mut services).await?;
         let routes = present.iter().flat_map(|it| it.spec.options().routes.clone());
@@ -182,7 +180,7 @@ fn warn_of_unpinned(services: &[ServiceSpec]) {
     let with_images = services.iter().filter(|it| !skep_api::ExternalServer::is_bound(it));
     for spec in with_images.filter(|it| !it.task.component.image.contains('@')) {
         let (name, image) = (&spec.name, &spec.task.component.image);
-        out::note(&format!("warning: service {name} had no digest, so it runs today's {image}"));
+        out::warn(warnings::unpinned_image(name, image));
     }
 }
 
@@ -197,7 +195,7 @@ impl SavedStack<'_> {
         let Err(error) = outcome else { return outcome.map(Some) };
         let message = format!("cannot restore {kind} {name}: {}", error.message);
         if self.args.abandon.iter().any(|it| it == name) {
-            out::note(&format!("warning: {message}; the stack is restored without this backup"));
+            out::warn(warnings::abandoned(message));
             return Ok(None);
         }
         let fix = error.hint.map(|hint| format!("{hint}; or ")).unwrap_or_default();
@@ -246,7 +244,7 @@ impl SavedStack<'_> {
             if let Some(kept) = existing.iter().find(|it| self.keeps_data && is_named(it, name)) {
                 let remark = if kept.available { "" } else { ", whose node is not available" };
                 out::note(&format!("Keep store {name}{remark}"));
-                kept.warnings.iter().for_each(|it| out::note(&format!("warning: {it}")));
+                kept.warnings.iter().for_each(|it| out::warn(warnings::condition(it)));
             } else if self.source.find(&Subject::Store(name.clone()), self.at).is_none() {
                 out::note(&without_backup("store", name));
             } else {
@@ -256,7 +254,7 @@ impl SavedStack<'_> {
         }
         for store in existing.iter().filter(|it| it.name.starts_with(&prefix)) {
             if !self.keeps_data && !names.iter().any(|name| is_named(store, name)) {
-                out::note(&format!("warning: store {} is newer, and keeps its data", store.name));
+                out::warn(warnings::later_store(&store.name));
             }
         }
         Ok(plans)
@@ -346,10 +344,7 @@ impl SavedStack<'_> {
                 if (self.keeps_data || is_spared) && exists {
                     out::note(&format!("Keep volume {name}"));
                 } else if let Some(owner) = rival {
-                    out::note(&format!(
-                        "warning: volume {name} keeps its data, which is also that of {owner} \
-                         outside this stack; `skep restore volume {name}` takes it back"
-                    ));
+                    out::warn(warnings::shared_volume(name, owner));
                 } else if let Some(backup) = found {
                     let plan = Box::pin(self.volume(client, name, backup)).await;
                     let Some(mut plan) = self.or_abandon("volume", name, plan)? else { continue };
@@ -417,9 +412,7 @@ impl SavedStack<'_> {
                 }
                 let host = nodes.iter().find(|it| it.id.to_string() == *node);
                 let host = host.map_or(node, |it| &it.description.hostname);
-                out::note(&format!(
-                    "warning: volume {name} on {host} gets no backup from that time, and keeps its data"
-                ));
+                out::warn(warnings::copy_not_restored(name, host));
             }
         }
         Ok(())
@@ -460,11 +453,7 @@ fn is_held(node: &String, copies: &[pb::Volume], ready: &[String]) -> bool {
 fn warn_if_thinned(source: &Source, (set, state): (&str, &Snapshot), at: Time) {
     let own = source.snapshots().filter(|it| it.0 == set).map(|it| it.1);
     if may_lack_later_state(own, state, at) {
-        out::note(&format!(
-            "warning: the backups may no longer have every state between {} and {at}; a deploy in \
-             that time is not restored, although its data is",
-            state.time
-        ));
+        out::warn(warnings::thinned_states(state.time, at));
     }
 }
 
@@ -485,9 +474,9 @@ fn several_backups(name: &str) -> CliError {
         .hint(format!("run `skep restore volume {name}@HOST`, then add `--keep-data`"))
 }
 
-fn without_backup(kind: &str, name: &str) -> String {
+fn without_backup(kind: &str, name: &str) -> Note {
     let fate = if kind == "volume" { "see `skep problems`" } else { "it starts empty" };
-    format!("warning: {kind} {name} has no backup from that time; if it is gone, {fate}")
+    warnings::without_backup(kind, name, fate)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::backup_save::{Saved, wait};
 use crate::backup_source::Source;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::out;
+use crate::{out, warnings};
 
 /// How long a restore waits for the present data.
 const UNDO_TIME_MAX: Duration = Duration::from_secs(600);
@@ -79,9 +79,7 @@ impl Undo {
 }
 
 pub(super) fn warn_unsaved() {
-    out::note(
-        "warning: this restore cannot be undone: saving the present data needs continuous backups",
-    );
+    out::warn(warnings::no_undo());
 }
 
 /// A word as a shell needs it.

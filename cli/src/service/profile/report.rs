@@ -102,7 +102,10 @@ impl Report {
             (lacks_names, names),
             (dropped > 0, full.as_str()),
         ];
-        all.iter().filter(|it| it.0).map(|(_, text)| format!("warning: {text}")).collect()
+        all.iter()
+            .filter(|it| it.0)
+            .map(|(_, text)| crate::warnings::condition(text).into())
+            .collect()
     }
 
     /// The functions that took the most time themselves.

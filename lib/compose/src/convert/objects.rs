@@ -32,9 +32,11 @@ pub(crate) fn secrets(
         if !secret.driver.is_empty() {
             return Err(unsupported("secret", key, "driver"));
         }
-        let data = match secret.environment.as_str() {
-            "" => content("secret", key, &secret.file, budget)?,
-            variable => from_variable("secret", key, variable, env, budget)?,
+        let stated = secret.extensions.0.get(crate::Secret::CONTENT).and_then(|it| it.as_str());
+        let data = match (stated, secret.environment.as_str()) {
+            (Some(text), _) => text.into(),
+            (None, "") => content("secret", key, &secret.file, budget)?,
+            (None, variable) => from_variable("secret", key, variable, env, budget)?,
         };
         Ok(SecretSpec {
             name: stack.scoped(key, &secret.name),

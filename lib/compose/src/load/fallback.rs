@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use super::{Loaded, SourceFile, load_as, text_of};
 use crate::environment::{parse_env_file, read_env_file};
 use crate::template::is_nested;
-use crate::{Compat, ComposeError, Dialect, Options, Project, ReadFile, Service, Warning, path};
+use crate::{
+    Compat, ComposeError, Dialect, Options, Project, ReadFile, Service, Warning, path, warnings,
+};
 
 /// Loads files in the first dialect that accepts them.
 pub(super) fn load(
@@ -62,12 +64,9 @@ fn changed_environment(
         .collect();
     let place = cause.place().map(|place| format!(" ({place})")).unwrap_or_default();
     (!affected.is_empty()).then(|| {
-        Warning::Notice(format!(
-            "`{}`{place} is not valid for `docker stack deploy`, so the file is read by the Compose \
-             Specification. That dialect treats quotes, `$`, `#` and empty values differently, \
-             which changes these variables: {}. Choose a dialect with --compat=spec or \
-             --compat=swarm.",
+        Warning::Notice(warnings::other_dialect(
             path::display(&cause.path),
+            place,
             affected.join("; "),
         ))
     })

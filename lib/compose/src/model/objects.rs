@@ -119,3 +119,8 @@ record! {
         pub extensions: Extensions,
     }
 }
+
+impl Secret {
+    /// The key with the content itself, in a file that Skep generates.
+    pub const CONTENT: &str = "x-content";
+}

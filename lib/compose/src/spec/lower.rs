@@ -163,8 +163,10 @@ fn object(
         Some(_) => true,
     };
     let external = matches!(object.get("external"), Some(Value::Bool(true) | Value::Object(_)));
-    let sources: Vec<&str> =
-        ["file", "content", "environment", "driver"].into_iter().filter(says).collect();
+    let sources: Vec<&str> = ["file", "content", "environment", "driver", crate::Secret::CONTENT]
+        .into_iter()
+        .filter(says)
+        .collect();
     let kind = &section[..section.len() - 1];
     let name = &at[1];
     match sources[..] {

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{App, AppComponent, ImageContent, Service, ServiceSpec};
+use skep_api::{App, AppComponent, ImageContent, Note, Service, ServiceSpec};
 
 use crate::query::constraint::all_hold;
 use crate::query::devices;
-use crate::state::{Change, Object, View};
+use crate::state::{Change, Object, View, warnings};
 
 /// Spin's interfaces to servers, with the schemes under which allowed hosts permit those servers.
 const CLIENTS: &[(&str, &[&str])] = &[
@@ -56,18 +56,12 @@ pub fn excluded_imports_warning(
     view: &View,
     spec: &ServiceSpec,
     imports: &[String],
-) -> Option<String> {
+) -> Option<Note> {
     if spec.task.placement.constraints.is_empty() && spec.options().devices.is_empty() {
         return None;
     }
     let (_, excluded) = split_by_availability(view, spec, imports);
-    (!excluded.is_empty()).then(|| {
-        format!(
-            "no node that meets the constraints of service {} provides {}. Calling one of them traps.",
-            spec.name,
-            excluded.join(", ")
-        )
-    })
+    (!excluded.is_empty()).then(|| warnings::excluded_imports(&spec.name, excluded.join(", ")))
 }
 
 /// The imports without those that the image cannot call with success. SDKs import every interface,

@@ -15,11 +15,11 @@
 //! also covers the time in which that node is offline.
 
 use skep_api::{
-    Device, Id, Mode, Node, Service, ServiceSpec, Slot, Task, UpdateOrder, UpdateState,
+    Device, Id, Mode, Node, Note, Service, ServiceSpec, Slot, Task, UpdateOrder, UpdateState,
 };
 
 use super::constraint;
-use crate::state::{View, name_some};
+use crate::state::{View, name_some, warnings};
 
 /// The serial ports that a task requests.
 pub(crate) fn of<'a>(view: &'a View, task: &Task) -> &'a [Device] {
@@ -84,7 +84,7 @@ fn had_ports(view: &View, service: &Service, node: &Node) -> bool {
 }
 
 /// The warnings for a spec that requests serial ports.
-pub fn device_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
+pub fn device_warnings(view: &View, spec: &ServiceSpec) -> Vec<Note> {
     let (devices, name) = (&spec.options().devices, &spec.name);
     let mut warnings = Vec::new();
     if devices.is_empty() {
@@ -92,31 +92,23 @@ pub fn device_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
     }
     if view.nodes().all(|node| missing(node, devices).is_some()) {
         let paths = Vec::from_iter(devices.iter().map(|device| device.source.as_str()));
-        warnings.push(format!(
-            "service {name}: no node offers {} yet; start one with `--allow-device {}`",
+        warnings.push(warnings::device_not_offered(
+            name,
             paths.join(" and "),
-            paths.join(" --allow-device ")
+            paths.join(" --allow-device "),
         ));
     }
     let kind = if devices.iter().any(|it| it.unit().is_some()) { "device" } else { "serial port" };
     let [blocking, stopping] = nodes_without_ports(view, spec, devices).unwrap_or_default();
     if let Some(nodes) = stopping {
-        warnings.push(format!(
-            "service {name}: its tasks will stop on nodes that do not offer its {kind}s \
-             ({nodes}); if a path is wrong, run `skep service rollback {name}`"
-        ));
+        warnings.push(warnings::tasks_lack_device(name, kind, nodes));
     }
     if let Some(nodes) = blocking {
-        warnings.push(format!(
-            "service {name}: the update will wait at nodes that do not offer its new {kind}s \
-             ({nodes}); offer them there, or exclude the nodes with a constraint"
-        ));
+        warnings.push(warnings::update_lacks_device(name, kind, nodes));
     }
     let mut configs = spec.update.iter().chain(&spec.rollback);
     if configs.any(|config| config.order == Some(UpdateOrder::StartFirst)) {
-        warnings.push(format!(
-            "service {name}: `start-first` is ignored, because two tasks cannot share a {kind}"
-        ));
+        warnings.push(warnings::device_not_shared(name, kind));
     }
     warnings
 }

@@ -4,11 +4,11 @@
 //! version, and is a problem of one that is rolled out.
 
 use skep_api::variables::SKEP_ENTRY_SCRIPT;
-use skep_api::{ComponentSpec, Error, ExternalServer, Healthcheck, Result, Service, Task};
+use skep_api::{ComponentSpec, Error, ExternalServer, Healthcheck, Note, Result, Service, Task};
 
 use crate::query::outdated::tasks_differ;
 use crate::state::image_defaults::ImageDefaults;
-use crate::state::{NodeFaults, View};
+use crate::state::{NodeFaults, View, warnings};
 
 /// Whether the tasks of a service use the shell.
 pub fn runs_in_shell(service: &Service) -> bool {
@@ -67,11 +67,9 @@ pub(crate) fn is_unchecked(view: &View, task: &Task) -> bool {
 }
 
 /// The warning for a service whose health script some tasks will not run.
-pub fn health_script_warning(has_shell: bool, service: &Service) -> Option<String> {
+pub fn health_script_warning(has_shell: bool, service: &Service) -> Option<Note> {
     health_script(service)?;
-    (!has_shell).then(|| format!(
-"the health check of service {} does not run, because the swarm has no shell. Tasks get it \
-             once they restart after an administrator has run `skep image shell`", service.spec.name))
+    (!has_shell).then(|| warnings::health_script_without_shell(&service.spec.name))
 }
 
 /// Whether the node of `task` can run a health script.

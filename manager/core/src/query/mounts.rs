@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use skep_api::{
     Compat, Id, Mode, MountKind, Node, STACK_LABEL, Service, ServiceSpec, Slot, StorageGrant, Task,
-    Tenant, standalone,
+    Tenant,
 };
 
 use crate::query::expand::{Context, expand};
@@ -37,11 +37,9 @@ pub(crate) fn may_mount(spec: &ServiceSpec, is_meant: impl Fn(&str) -> bool) -> 
 }
 
 impl View {
-    /// Whether a slot of `spec` that has had a volume waits for it. A standalone task names its node,
-    /// and gets the volumes that are there.
+    /// Whether the slots of `spec` wait for their volumes.
     pub(crate) fn requires_volumes(&self, spec: &ServiceSpec) -> bool {
-        let by_default = || self.compat() == Compat::Skep && !standalone::is_marked(spec);
-        self.stated_affinity(spec).unwrap_or_else(by_default)
+        self.stated_affinity(spec).unwrap_or_else(|| self.compat() == Compat::Skep)
     }
 
     /// Whether `volume_affinity` is `required`, if the service or the swarm states it.

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
     Error, ErrorKind, FileSource, FileTemplates, FrozenLabels, LogDriver, LogGrant, Mode, Node,
-    Result, ServiceSpec, TEMPLATE_DRIVER_LABEL, Task, excerpt,
+    Note, Result, ServiceSpec, TEMPLATE_DRIVER_LABEL, Task, excerpt,
 };
 use skep_template::Template;
 
 use crate::query::constraint::all_hold;
 use crate::query::expand::{NODE_LABELS, node_label_keys};
-use crate::state::{Object, View, name_some};
+use crate::state::{Object, View, name_some, warnings};
 
 /// The node labels that one task reads, which are stored with it.
 pub(crate) const LABEL_BYTES_MAX: usize = 4 << 10;
@@ -158,17 +158,14 @@ pub(crate) fn deny_to_tenant(object: &Object) -> Result<()> {
 }
 
 /// The warning for a global service whose tasks would wait for a label on some of its nodes.
-pub fn node_label_warning(view: &View, spec: &ServiceSpec) -> Option<String> {
+pub fn node_label_warning(view: &View, spec: &ServiceSpec) -> Option<Note> {
     let is_global = matches!(spec.mode, Mode::Global | Mode::GlobalJob);
     let reads = is_global.then(|| LabelReads::of_spec(spec))?;
     let nodes = name_some(view.nodes().filter_map(|node| {
         let obstacle = reads.obstacle(node).filter(|_| all_hold(spec, node))?;
         Some(format!("{} ({obstacle})", node.description.hostname))
     }))?;
-    Some(format!(
-        "service {} cannot start on {nodes}; set labels with `skep node update --label-add`",
-        spec.name
-    ))
+    Some(warnings::missing_node_labels(&spec.name, nodes))
 }
 
 #[cfg(test)]

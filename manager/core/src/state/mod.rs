@@ -44,6 +44,7 @@ mod tenants;
 #[cfg(test)]
 mod tests;
 mod view;
+pub(crate) mod warnings;
 mod wording;
 
 use std::sync::Arc;

@@ -416,7 +416,7 @@ impl Cluster {
                 "worker" => node.spec.role = NodeRole::Worker,
                 "seated" => node.seat = Some(RaftSeat { raft_id: 1, addr: String::new() }),
                 "unseated" => node.seat = None,
-                "old" => node.description.level = crate::FEATURE_LEVEL - 1,
+                "old" => node.description.level = skep_api::membership::PROTOCOL_LEVEL - 1,
                 "upgraded" => node.description.level = crate::FEATURE_LEVEL,
                 setting => {
                     let (key, value) = setting.split_once('=').expect(setting);

@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_api::{
-    Bytes, Digest, Error, ErrorKind, Quota, Result, Save, Service, ServiceSpec, Tenant,
+    Bytes, Digest, Error, ErrorKind, Note, Quota, Result, Save, Service, ServiceSpec, Tenant,
     UpdateConfig, UpdateFailureAction,
 };
 
-use crate::state::View;
+use crate::state::{View, warnings};
 use crate::write::tenant_data::pinned_digest;
 
 /// A rollback skips a version that is still being watched, so this is shorter than an edit. An app
@@ -76,7 +76,7 @@ pub(crate) fn is_save(service: &Service, image: &str) -> bool {
 
 /// The spec with a saved image, and a warning if that overrides a setting. Pausing would leave a
 /// service down that stops first or is scaled to zero.
-pub fn saved_spec(service: &Service, image: &str) -> (ServiceSpec, Option<String>) {
+pub fn saved_spec(service: &Service, image: &str) -> (ServiceSpec, Option<Note>) {
     let mut spec = (*service.spec).clone();
     image.clone_into(&mut spec.task.component.image);
     spec.task.component.registry_auth = None;
@@ -84,22 +84,17 @@ pub fn saved_spec(service: &Service, image: &str) -> (ServiceSpec, Option<String
     let default = UpdateConfig { failure_action, monitor: MONITOR, ..UpdateConfig::default() };
     let update = spec.update.get_or_insert(default);
     let warning = (std::mem::replace(&mut update.failure_action, failure_action) != failure_action)
-        .then(|| format!("failed updates of service {} now roll back", spec.name));
+        .then(|| warnings::saves_roll_back(&spec.name));
     (spec, warning)
 }
 
 /// The warning for a change of `service` to `image`, if that replaces a save and is not one itself.
-pub fn replacement_warning(service: &Service, image: &str) -> Option<String> {
+pub fn replacement_warning(service: &Service, image: &str) -> Option<Note> {
     let (name, saved) = (&service.spec.name, image_name(service));
     let current = service.spec.task.component.image.as_str();
     let is_same = pinned_digest(image).is_some_and(|it| Some(it) == pinned_digest(current));
-    (is_save(service, current) && !is_save(service, image) && !is_same).then(|| {
-        format!(
-            "service {name}: this change replaces code that was saved in the browser editor. To \
-             get the last save back, run `skep service update --image {saved} {name}` before you \
-             save again."
-        )
-    })
+    (is_save(service, current) && !is_save(service, image) && !is_same)
+        .then(|| warnings::replaced_save(name, &saved))
 }
 
 /// The saved images that `service` has or had.

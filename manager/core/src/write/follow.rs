@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_api::{
-    DependencyCondition, Digest, Error, Reference, Result, STACK_IMAGE_LABEL, Service, ServiceSpec,
-    UpdateState,
+    DependencyCondition, Digest, Error, Note, Reference, Result, STACK_IMAGE_LABEL, Service,
+    ServiceSpec, UpdateState,
 };
 
-use crate::state::{CAUSE_BYTES_MAX, Change, FollowedTag, Key, View, one_line};
+use crate::state::{CAUSE_BYTES_MAX, Change, FollowedTag, Key, View, one_line, warnings};
 use crate::write::tenant_data::{image_history, pinned_digest};
 
 /// The call that the audit log names for the leader's own updates.
@@ -63,13 +63,9 @@ impl<'a> Tag<'a> {
 }
 
 /// The warning for a spec whose image is pinned, if its option has no effect.
-pub fn warning(spec: &ServiceSpec) -> Option<String> {
-    (spec.options().follow_tag.is_some() && Tag::of(spec).is_none()).then(|| {
-        format!(
-            "service {}: follow_tag has no effect, because its image is loaded or named by digest",
-            spec.name
-        )
-    })
+pub fn warning(spec: &ServiceSpec) -> Option<Note> {
+    (spec.options().follow_tag.is_some() && Tag::of(spec).is_none())
+        .then(|| warnings::unfollowed_tag(&spec.name))
 }
 
 /// Whether `service` is to be updated now that its tag has this digest.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use skep_api::{
-    Digest, Error, ErrorDetail, ErrorKind, IdGen, RateLimit, Result, Tenant, excerpt,
+    Danger, Digest, Error, ErrorDetail, ErrorKind, IdGen, Note, RateLimit, Result, Tenant, excerpt,
     format_duration,
 };
 use skep_manager_core::hosting::{
@@ -16,8 +16,10 @@ use tonic::Request;
 
 use super::starter::{self, Prepared};
 use super::{proof, rates};
+use crate::control::image::Found;
 use crate::control::{Control, Inner, names};
 use crate::response::{RpcResult, answer};
+use crate::warnings;
 
 /// The credential of a tenant that is only tried. No token has this digest.
 pub(super) const TRIAL_PROOF: Digest = Digest([0; 32]);
@@ -51,7 +53,7 @@ impl Inner {
         let (_, mut warnings) = admit(&self.view())?;
         let (tenant, prepared) = self.try_invitation(&invitation, starter.as_ref()).await?;
         warnings.extend(invitation.warnings(&self.view(), &tenant));
-        let mut images = BTreeSet::new();
+        let (mut images, mut of_starter) = (BTreeSet::new(), BTreeSet::new());
         if let Some(prepared) = prepared {
             let mut saves = Vec::new();
             for spec in prepared.stack.services.iter().filter(|spec| !spec.mode.is_job()) {
@@ -62,7 +64,10 @@ impl Inner {
                 }
             }
             editing::check_room_for_saves(&tenant, &saves)?;
-            warnings.extend(BTreeSet::from_iter(prepared.found.warnings));
+            let Found { warnings: notes, dangers, .. } = prepared.found;
+            let accepted = Danger::require_accepted(dangers, &self.accepted)?;
+            of_starter
+                .extend(notes.iter().chain(&accepted).map(|it| it.replace(&tenant.name, "NAME")));
             images = prepared.images;
         }
         // No visitor may load the shell, so its first command must find one.
@@ -71,10 +76,9 @@ impl Inner {
             Err(error) if request.offers_shell || error.kind != ErrorKind::FailedPrecondition => {
                 return Err(error);
             }
-            Err(Error { message, hint, .. }) => warnings.push(format!(
-                "visitors cannot use Shell, because {message}; {}",
-                hint.unwrap_or_default()
-            )),
+            Err(Error { message, hint, .. }) => {
+                warnings.push(warnings::visitors_without_shell(message, hint.unwrap_or_default()))
+            }
         }
         let written = self.write(|view, _| {
             let shared = images.iter().map(|name| view.shareable_image(name));
@@ -89,7 +93,7 @@ impl Inner {
         let stored = view.get::<Invitation>(&name).unwrap_or(&invitation);
         Ok(pb::CreateInvitationResponse {
             invitation: Some(self.describe_invitation(&view, &name, stored).await),
-            warnings,
+            warnings: Note::texts(warnings).into_iter().chain(of_starter).collect(),
             web_ui_url: view.web_ui_url().unwrap_or_default(),
         })
     }
@@ -117,7 +121,7 @@ impl Inner {
             true => admit(&view, &mut self.ids.lock())?.1,
             false => self.write(admit).await?,
         };
-        (response.effects, response.warnings) = (report.effects, report.warnings);
+        (response.effects, response.warnings) = (report.effects, Note::texts(report.warnings));
         let view = self.view();
         let stored = view.get::<Invitation>(&name).unwrap_or(&next);
         let described = self.describe_invitation(&view, &name, stored).await;
@@ -148,15 +152,13 @@ impl Inner {
         };
         let tenant = self.trial_tenant(&view, invitation, &name).map_err(reword)?;
         let Some(starter) = starter else { return Ok((tenant, None)) };
-        let mut prepared =
-            Box::pin(self.prepare_starter(starter, &tenant)).await.map_err(reword)?;
+        let prepared = Box::pin(self.prepare_starter(starter, &tenant)).await.map_err(reword)?;
         if invitation.uses > 1 {
             prepared.check_repeatable().map_err(reword)?;
         }
         let visitor = (name.as_str(), TRIAL_PROOF);
         self.admit_visitor(&view, invitation, visitor, Some(&prepared), &mut self.ids.lock())
             .map_err(reword)?;
-        prepared.found.warnings.iter_mut().for_each(|text| *text = text.replace(&name, "NAME"));
         Ok((tenant, Some(prepared)))
     }
 

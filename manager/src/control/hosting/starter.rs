@@ -9,19 +9,18 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;
 use skep_api::{
-    Bytes, Digest, Error, IdGen, KeyText, Result, RouteSpec, ServiceSpec, Tenant, WorkloadKind,
+    Bytes, Danger, Digest, Error, IdGen, KeyText, Note, Result, RouteSpec, ServiceSpec, Tenant,
+    WorkloadKind,
 };
 use skep_manager_core::hosting::{Invitation, Starter};
-use skep_manager_core::{
-    Admission, Change, ENTRY_CHANGES_MAX, StackRequest, View, admit_stack, missing_imports_warning,
-    route_warnings,
-};
+use skep_manager_core::{Admission, Change, ENTRY_CHANGES_MAX, StackRequest, View, admit_stack};
 use skep_wire::pb;
 
 use crate::control::Inner;
 use crate::control::image::Found;
 use crate::control::write::stack_request;
 use crate::images::fetch_listed;
+use crate::warnings;
 
 /// A third of a Raft entry, which also holds the tenant and what the services need besides their specs.
 const STARTER_BYTES_MAX: usize = 512 << 10;
@@ -108,7 +107,7 @@ impl Inner {
         let host = Tenant::default_host(&tenant.name, &view.swarm_settings().tenant_domain);
         let mut stack = decode(starter, &tenant.name, host.as_deref())?;
         let mut found = Found::default();
-        found.warnings.extend(check_secrets(&stack)?);
+        found.dangers.extend(check_secrets(&stack, &tenant.name)?);
         let mut images = BTreeSet::new();
         let mut handlers = Vec::new();
         for (index, spec) in stack.services.iter_mut().enumerate() {
@@ -126,11 +125,8 @@ impl Inner {
             if let Some(app) = self.store.app(&pinned).await {
                 found.apps.insert(pinned.clone(), app);
             }
-            let missing = self.images.missing_imports(&pinned);
             spec.task.component.image = pinned;
             found.place_blobs(&view, &*self.images, spec, None)?;
-            found.warnings.extend(missing_imports_warning(spec, &missing));
-            found.warnings.extend(self.check_exposure(spec, &stack.configs).await?);
             found.warnings.extend(Box::pin(self.store_image_defaults(spec)).await);
             images.insert(image.name.clone());
             handlers.extend((image.info.kind == WorkloadKind::Http).then_some(index));
@@ -138,7 +134,10 @@ impl Inner {
         if let Some(host) = host {
             found.warnings.extend(add_route(&mut stack.services, &handlers, host));
         }
-        found.warnings.extend(stack.services.iter().flat_map(|spec| route_warnings(&view, spec)));
+        found.configs.clone_from(&stack.configs);
+        for spec in &stack.services {
+            Box::pin(self.find_dangers(spec, None, &mut found)).await?;
+        }
         Ok(Prepared { stack, found, images })
     }
 
@@ -173,19 +172,19 @@ impl Inner {
 }
 
 /// Each visitor owns a copy of the starter's secrets, and could mount it or send it elsewhere.
-fn check_secrets(stack: &StackRequest) -> Result<Option<String>> {
+fn check_secrets(stack: &StackRequest, tenant: &str) -> Result<Option<Danger>> {
     let fix = "lend an API key with `skep invite create --upstream` instead";
     if stack.services.iter().any(|spec| spec.has_option(skep_api::Upstream::LABEL)) {
         let message = "a starter cannot have `upstreams`, because visitors would own their secrets";
         return Err(Error::invalid(message).hint(fix));
     }
-    Ok((!stack.secrets.is_empty())
-        .then(|| format!("visitors can read the starter's secrets; {fix}")))
+    let names = stack.secrets.iter().map(|it| it.name.replace(tenant, "NAME"));
+    Ok(skep_manager_core::name_some(names).map(warnings::starter_secrets))
 }
 
 /// Routes `host` to the only service that publishes a port, or else to the only HTTP handler, unless
 /// the starter has routes of its own. Returns a warning if there is no such service.
-fn add_route(services: &mut [ServiceSpec], handlers: &[usize], host: String) -> Option<String> {
+fn add_route(services: &mut [ServiceSpec], handlers: &[usize], host: String) -> Option<Note> {
     if services.iter().any(|spec| spec.has_option(RouteSpec::LABEL)) {
         return None;
     }
@@ -196,8 +195,7 @@ fn add_route(services: &mut [ServiceSpec], handlers: &[usize], host: String) -> 
     }
     candidates.retain(|index| !services[*index].mode.is_job());
     let [index] = candidates[..] else {
-        let fix = "add `x-skep: {routes: [\"${SKEP_TENANT_HOST}\"]}` to its main service";
-        return Some(format!("the starter gets no route; {fix}"));
+        return Some(warnings::starter_without_route());
     };
     services[index].labels.insert(RouteSpec::LABEL.to_owned(), host);
     None

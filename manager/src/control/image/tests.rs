@@ -97,39 +97,27 @@ async fn an_unrunnable_image_is_refused_and_a_missing_one_is_a_warning() {
 }
 
 #[tokio::test]
-async fn an_unavailable_registry_is_asked_once_and_always_causes_a_warning() {
-    for (image, had, label, expected) in [
-        ("cached:1", None, None, "r.example/cached:1@sha256:pulled"),
-        ("cached:1", Some("r.example/cached:1@sha256:run"), None, "r.example/cached:1@sha256:run"),
-        (
-            "cached:1",
-            Some("r.example/cached:0@sha256:run"),
-            None,
-            "r.example/cached:1@sha256:pulled",
-        ),
-        ("down:1", Some("down:1@sha256:run"), None, "down:1@sha256:run"),
-        (
-            "down",
-            Some("r.example/down:latest@sha256:run"),
-            Some("down"),
-            "r.example/down:latest@sha256:run",
-        ),
-        ("down:1", Some("r.example/down:1@sha256:run"), None, "down:1"),
-        ("down:1", Some("down:0@sha256:run"), Some("down:1"), "down:1"),
-        ("down:1", None, None, "down:1"),
+async fn an_unavailable_registry_is_asked_once_and_no_earlier_digest_stands_in() {
+    for (image, had, label, is_refused) in [
+        ("cached:1", None, None, true),
+        ("cached:1", Some("r.example/cached:1@sha256:run"), None, true),
+        ("down:1", Some("down:1@sha256:run"), None, true),
+        ("down", Some("r.example/down:latest@sha256:run"), Some("down"), true),
+        ("down:1", Some("r.example/down:1@sha256:run"), None, false),
+        ("down:1", Some("down:0@sha256:run"), Some("down:1"), false),
+        ("down:1", None, None, false),
     ] {
         let registry = Registry::default();
         let before = had.map(|had| Service::new(Id::from_u128(1), spec(had, label)));
         let mut found = Found::default();
         for mut spec in [spec(image, label), spec(image, label)] {
             let pinned = pin(&registry, Lookup::Always, &mut spec, before.as_ref(), &mut found);
-            pinned.await.expect("admitted");
-            assert_eq!(spec.task.component.image, expected);
+            let refusal = pinned.await.err().map(|error| error.message);
+            let expected = format!("cannot find the current image of {image}: 429");
+            assert_eq!(refusal, is_refused.then_some(expected), "{had:?}");
+            assert_eq!(spec.task.component.image, image);
         }
-        let warnings = found.warnings.concat();
-        assert_eq!(warnings.matches("429").count(), 1, "{warnings}");
-        let names_the_image = warnings.contains(&format!("outdated: 429. Using {expected};"));
-        assert_eq!(names_the_image, expected != image, "{warnings}");
+        assert_eq!(found.warnings.concat().matches("429").count(), usize::from(!is_refused));
         assert_eq!(registry.0.lock().len(), 1);
     }
 }

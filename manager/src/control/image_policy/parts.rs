@@ -17,6 +17,7 @@ use skep_manager_core::pinned_digest;
 use crate::control::Inner;
 use crate::control::image::Found;
 use crate::images::{credentials, fetch_unnamed};
+use crate::warnings;
 
 /// How many parts, with their own parts, are verified. Each takes requests to a registry.
 const PARTS_MAX: usize = 64;
@@ -53,10 +54,7 @@ impl Inner {
         }
         if wanted.is_empty() {
             if had.is_some() {
-                found.warn(format!(
-                    "service {} keeps its parts until it gets another image",
-                    spec.name
-                ));
+                found.warn(warnings::kept_parts(&spec.name));
             }
             return Ok(());
         }

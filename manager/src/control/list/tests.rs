@@ -133,7 +133,7 @@ fn task_id(last: &str) -> Id<Task> {
 fn behaviour_100_services_are_listed_by_id_name_label_and_mode() {
     let view = swarm().view();
     let found = |wanted: pb::ListRequest| -> Vec<String> {
-        let rows = services(&view, &view, &wanted).into_iter();
+        let rows = services(&view, &view, &wanted, skep_api::Time::ZERO).into_iter();
         rows.filter_map(|row| Some(row.service?.spec?.name)).collect()
     };
     let all = ["web", "agents", "job", "jobs-everywhere"];

@@ -118,6 +118,7 @@ fn status(view: &View, upgrade: &Upgrade) -> pb::UpgradeStatus {
         reason,
         hint: String::new(),
         is_busy: upgrade::is_busy(view, upgrade),
+        verdict: upgrade::verdict(view, upgrade) as u32,
         builds: upgrade.builds.iter().filter(is_needed).cloned().collect(),
         nodes: nodes.iter().map(|(node, place)| row(view, upgrade, node, *place)).collect(),
     }

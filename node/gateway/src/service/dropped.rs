@@ -14,6 +14,7 @@ use std::net::IpAddr;
 use skep_api::{Device, EXTRA_HOSTS_LABEL, PortConfig, ServiceOption, ServiceSpec};
 
 use super::hosts;
+use crate::warnings;
 
 /// Where the spec of an update comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +52,7 @@ pub(super) fn reconcile(old: &ServiceSpec, new: &mut ServiceSpec, source: Source
                 )
             }
         };
-        warnings.push(format!("service {}: {label} was {outcome}", old.name));
+        warnings.push(warnings::dropped_option(&old.name, label, outcome).into());
     }
     let sent = new.endpoint.ports.clone();
     for port in new.endpoint.ports.iter_mut().filter(|port| port.host_ip.is_none()) {
@@ -69,7 +70,7 @@ pub(super) fn reconcile(old: &ServiceSpec, new: &mut ServiceSpec, source: Source
             )
         };
         let (target, protocol) = (port.target, port.protocol.name());
-        warnings.push(format!("service {}: port {target}/{protocol} {outcome}", old.name));
+        warnings.push(warnings::dropped_address(&old.name, target, protocol, outcome).into());
     }
     warnings
 }

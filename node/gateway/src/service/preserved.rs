@@ -9,6 +9,7 @@ use skep_api::{DOCKER_FIELDS_LABEL, EXTRA_HOSTS_LABEL, ServiceSpec};
 
 use super::hosts;
 use crate::json::{Map, is_zero};
+use crate::warnings;
 
 /// Structs in the shape of Docker's JSON that omit every empty field.
 macro_rules! sparse {
@@ -119,7 +120,7 @@ impl Preserved {
             ),
         ];
         let set = fields.iter().filter(|(is_set, ..)| *is_set);
-        set.map(|(_, field, reason)| format!("{field} has no effect: {reason}")).collect()
+        set.map(|(_, field, reason)| warnings::unused_field(field, reason).into()).collect()
     }
 
     /// Stores in `spec` whatever could not be read back from it otherwise.

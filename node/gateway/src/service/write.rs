@@ -58,12 +58,14 @@ pub(crate) async fn update(
             return Err(Failure::invalid(format!("unsupported registryAuthFrom value {shown:?}")));
         }
     }
+    let mut is_from_file = false;
     let (spec, warnings) = match rollback {
         // Only the version of the service counts then.
         true => (None, Vec::new()),
         false => {
             // An invalid spec is refused even if the service does not exist.
-            let (Read { spec, .. }, _) = read(given.clone(), &headers)?;
+            let (Read { spec, .. }, source) = read(given.clone(), &headers)?;
+            is_from_file = source == Source::StackDeploy;
             let states_defaults = spec.update.is_some()
                 && spec.rollback.is_some()
                 && spec.task.component.stop_grace_period.is_some();
@@ -81,7 +83,14 @@ pub(crate) async fn update(
             (Some((&spec).into()), warnings)
         }
     };
-    let request = pb::UpdateServiceRequest { id, version, spec, rollback, ..Default::default() };
+    let request = pb::UpdateServiceRequest {
+        id,
+        version,
+        spec,
+        rollback,
+        is_from_file,
+        ..Default::default()
+    };
     let updated = api.control().update_service(request).await?.into_inner();
     Ok(Json(Updated { warnings: all(warnings, updated.warnings) }))
 }

@@ -74,8 +74,12 @@ fn active() -> Fake {
     fake.info.node_addr = "10.99.0.1".to_owned();
     fake.nodes = vec![(&manager()).into()];
     let service = pb::Service::from(&web());
-    let row =
-        pb::ServiceRow { service: Some(service.clone()), running: 1, desired: 1, completed: 0 };
+    let row = pb::ServiceRow {
+        service: Some(service.clone()),
+        running: 1,
+        desired: 1,
+        ..Default::default()
+    };
     fake.services = vec![row];
     fake.tasks = vec![pb::TaskRow {
         task: Some((&task()).into()),

@@ -154,13 +154,22 @@ fn a_store_whose_last_writes_cannot_be_uploaded_is_removed_only_by_force() -> Re
         skep(&daemon, &format!("store set {store} n plum"))?.ok()?;
     }
     refused(&daemon, "store rm a/kept", "skep store rm --force a/kept")?;
+    let token = skep(&daemon, "access create --role operator --stack a ann")?.ok()?;
+    let mut as_stack = daemon.client();
+    let refusal = daemon
+        .run(as_stack.env("SKEP_TOKEN", token.trim()).args(["store", "rm", "a/kept"]))?
+        .refused()?;
+    ensure!(
+        refusal.contains("the swarm's backups fail") && !refusal.contains("target"),
+        "{refusal}"
+    );
     assert_eq!(skep(&daemon, "store get a/kept n")?.ok()?.trim(), "plum");
     let forced = skep(&daemon, "store rm --force a/forced")?;
     ensure!(forced.code == 0 && forced.stderr.contains("may lack its last writes"), "{forced:?}");
 
     fs::rename(vault.path("unmounted"), vault.path("target"))?;
     skep(&daemon, "backup now")?.ok()?;
-    skep(&daemon, "store rm a/kept")?.ok()?;
+    daemon.run(&mut as_stack)?.ok()?;
     assert_eq!(skep(&daemon, "store ls -q")?.ok()?, "");
     skep(&daemon, &format!("restore store a/kept --force {}", vault.key()))?.ok()?;
     assert_eq!(skep(&daemon, "store get a/kept n")?.ok()?.trim(), "plum");

@@ -49,6 +49,7 @@ fn one_of_two_devices_waits_for_its_window_until_that_is_overridden() -> Result<
     // This window is open in UTC only.
     let hour = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() / 3600;
     reader.replace(WINDOW, &format!("['{}:00-{}:00']", hour % 24, (hour + 2) % 24));
+    reader.expect_failure("held back");
     reader.follow(WINDOWS, "", &[])?;
     let targets = || reader.sh("skep node targets --format '{{.Image}} {{.State}}'");
     wait_for("both updates", targets, |it| it.matches("meter:2 running").count() == 2).map(drop)
@@ -73,7 +74,7 @@ fn a_python_app_holds_its_update_lock_while_it_measures() -> Result<()> {
     let measurements =
         || Ok(reader.sh("skep service logs site_meter")?.matches("measuring").count());
     wait_for("the lock", measurements, |count| *count == 1)?;
-    let update = reader.sh("skep service update --env-add VERSION=2 site_meter")?;
+    let update = reader.sh("skep service update --env-add VERSION=2 site_meter || [ $? = 4 ]")?;
     ensure!(update.contains("locked: 1"), "{update}");
     reader.sh("touch done; skep cp done \"$(skep ps -q)\":/tmp")?;
     wait_for("the update", measurements, |count| *count == 2).map(drop)

@@ -40,7 +40,7 @@ COPY . .
 ENV MODE=$MODE
 EXPOSE 8000
 
-RUN make assets
+RUN make test
 CMD gunicorn shop.wsgi
 
 USER app

@@ -24,7 +24,7 @@ const PATCH: &str = "diff --git a/node_modules/ms/index.js b/node_modules/ms/ind
 ";
 const EDIT: &str = "const fs = require('fs'), file = 'node_modules/ms/index.js';
     fs.writeFileSync(file, fs.readFileSync(file, 'utf8').replace('s = 1000', 's = 7'));";
-/// The manual lists this difference: Skep cannot tell what this script does, and warns instead.
+/// Skep cannot tell what this script does, and stops.
 const UNKNOWN_SCRIPT: &str = "unknown-script";
 
 /// A name, the manager, package.json, and the end of the original's output.
@@ -87,11 +87,15 @@ fn an_image_has_the_packages_that_npm_and_pnpm_install() -> Result<()> {
         let original = shell(&daemon, &install)?;
         ensure!(original.trim_end().ends_with(ending), "{name}: the original printed {original}");
         let build = format!("cd {name}; skep build -t {name} --target js:app.cjs 2>&1");
+        if name == UNKNOWN_SCRIPT {
+            let refused = shell(&daemon, &build.replace("skep build", "! skep build"))?;
+            ensure!(refused.contains("the script `postinstall` does not run"), "{refused}");
+            continue;
+        }
         let said = shell(&daemon, &build)?;
         let own = shell(&daemon, &format!("skep run --rm {name} node app.cjs"))?;
-        let is_listed = name == UNKNOWN_SCRIPT;
-        ensure!((own != original) == is_listed, "{name}: {own} instead of {original}{said}");
-        ensure!(said.contains("Warning") == is_listed, "{name}: {said}");
+        ensure!(own == original, "{name}: {own} instead of {original}{said}");
+        ensure!(!said.contains("Warning"), "{name}: {said}");
     }
     Ok(())
 }

@@ -9,6 +9,7 @@
 //! | it still does after [`REPORT_DELAY_MAX`] | it has failed |
 //! | without stages, its last requests have all succeeded, as after a warm-up | it is cleared, even if it had failed |
 //! | a new task has requests, and has answered none | it is a suspect, and after [`UNANSWERED_MAX`] those requests have failed |
+//! | a new task has failed every request, but too few to judge it | it is a suspect until one succeeds, or none has come for [`UNANSWERED_MAX`] |
 //! | a new task has had hardly any, because clients keep their connections to its predecessor | it is a suspect until the update's `monitor` has passed after that task's end |
 //! | under `--compat=swarm`, the update has no stages | nothing |
 //!
@@ -55,6 +56,17 @@ struct Report {
     recent: RequestOutcomes,
     latest: LatestRequests,
     unanswered: u64,
+    /// When the leader first judged these counts.
+    since: Option<Time>,
+}
+
+impl Report {
+    /// Whether every request has failed, and more are likely to come.
+    fn only_fails(&self, now: Time) -> bool {
+        self.all.failed > 0
+            && self.all.failed == self.all.total
+            && self.since.is_some_and(|since| now.since(since) < UNANSWERED_MAX)
+    }
 }
 
 impl RequestTally {
@@ -71,10 +83,9 @@ impl RequestTally {
         let Some(task) = view.task(task).filter(|task| task.node == Some(node)) else { return };
         let failed = all.failed.saturating_sub(earlier.failed);
         let recent = RequestOutcomes::new(failed, all.total.saturating_sub(earlier.total));
-        self.0
-            .entry(task.service)
-            .or_default()
-            .insert(task.id, Report { all, recent, latest, unanswered });
+        let reports = self.0.entry(task.service).or_default();
+        let since = reports.get(&task.id).filter(|it| it.all == all).and_then(|it| it.since);
+        reports.insert(task.id, Report { all, recent, latest, unanswered, since });
     }
 
     /// Whether there is nothing to judge until the store changes.
@@ -86,6 +97,7 @@ impl RequestTally {
     pub fn judge(&mut self, view: &View, now: Time) -> Vec<Change> {
         self.0.retain(|service, tasks| {
             tasks.retain(|task, _| view.task(*task).is_some());
+            tasks.values_mut().for_each(|report| report.since = report.since.or(Some(now)));
             view.service(*service).is_some_and(|it| judged(view, it).is_some())
         });
         judged_services(view).filter_map(|service| self.judge_service(view, service, now)).collect()
@@ -100,7 +112,7 @@ impl RequestTally {
         });
         let outdated = Outdated::new(view, service);
         let (mut new, mut previous) = (BTreeMap::<String, RequestOutcomes>::new(), Vec::new());
-        let mut pending = BTreeSet::new();
+        let (mut pending, mut hopeless) = (BTreeSet::new(), Vec::new());
         for (task, report) in self.0.get(&service.id).into_iter().flatten() {
             let task = view.task(*task)?;
             if record.is_new(&outdated, task) && !record.accepts_failure_of(task.slot) {
@@ -111,6 +123,7 @@ impl RequestTally {
                 } else if report.unanswered > 0 && task.is_active() {
                     pending.insert(task.slot.to_string());
                 }
+                hopeless.extend((task.is_active() && report.only_fails(now)).then_some(task.slot));
                 *new.entry(task.slot.to_string()).or_default() +=
                     RequestOutcomes::new(failed, report.all.total.max(failed));
             } else if rollout::is_previous(view, task) {
@@ -123,6 +136,13 @@ impl RequestTally {
         });
         pending.extend(left.map(|(old, _)| old.slot.to_string()));
         let baseline = baseline(&previous).unwrap_or(record.requests.baseline);
+        let monitor = || service.spec.update.clone().unwrap_or_default().monitor;
+        // A shorter watch ends before any report, so its user does not want to wait for requests.
+        let is_watched = stage.map_or_else(monitor, |it| it.watch) >= REPORT_DELAY_MAX;
+        let can_fail = limit.is_exceeded(u32::MAX.into(), u32::MAX.into()) && share(baseline) < 0.5;
+        if is_watched && can_fail {
+            pending.extend(hopeless.iter().map(Slot::to_string));
+        }
         let mut next = record.clone();
         let has_recovered = |slot: &String| {
             new.get(slot).is_some_and(|it| it.failed == 0) && !pending.contains(slot)

@@ -70,7 +70,7 @@ fn node_with(versions: &str, version: char) -> String {
 
 #[test]
 fn a_paused_update_reaches_no_further_slot() {
-    let mut swarm = deployed("", "mode=global restart=none update.delay=100");
+    let mut swarm = deployed("", "mode=global restart=none update.delay=100 port=80:80");
     swarm.run("node n2 down\nnode n3 down\nnode n4 down\nrun");
     assert_eq!(after(&mut swarm, &format!("{UPDATE}\nstate web.n1 failed")), "----");
     assert_eq!(after(&mut swarm, "node n2 ready\nnode n5"), "-1--1");
@@ -377,7 +377,7 @@ fn an_update_of_a_fleet_that_is_all_offline_keeps_the_previous_version() {
 #[test]
 fn an_offline_canary_beside_a_tolerated_failure_gets_a_substitute() {
     let stage = r#"{"count":2,"watch":"60s","max_failures":1}"#;
-    let mut swarm = deployed(stage, "mode=global restart=none");
+    let mut swarm = deployed(stage, "mode=global restart=none port=80:80");
     let failing = node_with(&after(&mut swarm, UPDATE), '2');
     let offline = node_with(&after(&mut swarm, &format!("state web.{failing} failed")), '2');
     assert_eq!(count(&after(&mut swarm, &format!("node {offline} down")), '2'), 1);

@@ -7,10 +7,10 @@
 //! | a later version, such as `NAME-v2` | that version |
 //! | anything, with `--compat swarm` | that object |
 
-use skep_api::{Compat, ComponentSpec, Id, STACK_LABEL, Service};
+use skep_api::{Compat, ComponentSpec, Id, Note, STACK_LABEL, Service};
 
 use super::version::{self, Version};
-use crate::state::{Key, View};
+use crate::state::{Key, View, warnings};
 
 /// Points the references of `component` at current versions, except those that `is_fixed` selects
 /// by their key and name.
@@ -46,7 +46,7 @@ pub(crate) fn follow(
 }
 
 /// Warns about each secret or config of a service that a rotation has replaced.
-pub fn rotation_warnings(view: &View, service: Id<Service>) -> Vec<String> {
+pub fn rotation_warnings(view: &View, service: Id<Service>) -> Vec<Note> {
     let Some(service) = view.service(service) else { return Vec::new() };
     let warning = |key: Key| {
         let name = view.name_of(key);
@@ -54,9 +54,7 @@ pub fn rotation_warnings(view: &View, service: Id<Service>) -> Vec<String> {
         // A stack's own file decides its content. Any other service should learn of a rollback.
         let is_own = service.spec.labels.get(STACK_LABEL) == Some(&versions.stack);
         let newer = if is_own { versions.current } else { versions.newest };
-        (newer.key != key).then(|| {
-            format!("{} {name} was rotated; the newer version is {}", key.parts().0, newer.name)
-        })
+        (newer.key != key).then(|| warnings::rotated(key.parts().0, name, &newer.name))
     };
     version::references(&service.spec.task.component).filter_map(warning).collect()
 }

@@ -535,7 +535,7 @@ fn a_write_says_how_many_tasks_it_removes_or_cannot_place() {
     ] {
         let swarm = devices(&format!("svc web {mode} reserve-memory=1g"));
         let changes = update(&swarm, &[mode, "reserve-memory=1g", change]).unwrap();
-        let text = placement_warnings(&swarm.view(), &changes).concat();
+        let text = placement_warnings(&swarm.view(), &changes).join("");
         assert!(text.contains(words) && text.is_empty() == words.is_empty(), "{change}: {text}");
     }
 }
@@ -548,7 +548,7 @@ fn a_slot_with_tasks_on_two_nodes_moves_if_either_is_excluded() {
         let words = format!("moves 1 task away from {node}");
         let constraint = format!("constraint=node.hostname!={node}");
         let changes = update(&swarm, &["image=web:3", &constraint]).unwrap();
-        let text = placement_warnings(&swarm.view(), &changes).concat();
+        let text = placement_warnings(&swarm.view(), &changes).join("");
         assert!(text.contains(&words), "{node}: {text}");
     }
 }

@@ -18,14 +18,14 @@
 use std::path::{Component, Path};
 
 use skep_api::{
-    Destination, Error, ErrorDetail, ErrorKind, LogGrant, MountKind, PortConfig, PublishMode,
+    Destination, Error, ErrorDetail, ErrorKind, LogGrant, MountKind, Note, PortConfig, PublishMode,
     Result, RouteSpec, Service, ServiceOptions, ServiceSpec, Task, TaskState, Tenant, excerpt,
     format_duration,
 };
 
 use super::grant::{LOG_FILES_MAX, STOP_GRACE_MAX, fit_log, log_bytes};
 use crate::query::tenancy::hosts::{covers, is_reserved_host, matches_wildcard};
-use crate::state::View;
+use crate::state::{View, warnings};
 
 /// Response headers with which one host can change the cookies of its parent domain.
 const SITE_WIDE_HEADERS: [&str; 2] = ["clear-site-data", "set-cookie"];
@@ -61,12 +61,12 @@ pub(crate) fn check_task(view: &View, tenant: &Tenant, task: &Task) -> Result<()
 }
 
 /// The warning for a service that its tenant's policy no longer allows.
-pub(crate) fn warning(view: &View, tenant: &Tenant, service: &Service) -> Option<String> {
+pub(crate) fn warning(view: &View, tenant: &Tenant, service: &Service) -> Option<Note> {
     let spec = &*service.spec;
     match (Check { view, tenant, spec })
         .resources(&spec.endpoint.ports, view.declared_routes(service.id))
     {
-        Err(error) => Some(format!("{error}; it is stopped until it or the policy is updated")),
+        Err(error) => Some(warnings::stopped_by_policy(error)),
         Ok(()) => {
             let stopped = view.tasks_of(service.id).filter(|it| it.is_active()).find_map(|task| {
                 check_task(view, tenant, task).err()?;
@@ -75,10 +75,10 @@ pub(crate) fn warning(view: &View, tenant: &Tenant, service: &Service) -> Option
                 Check { view, tenant, spec }.resources(&spec.endpoint.ports, &[]).err()
             });
             if let Some(error) = stopped {
-                return Some(format!("{error}; the tasks of its earlier version are stopped"));
+                return Some(warnings::earlier_version_stopped(error));
             }
             let error = check(view, tenant, spec).err()?;
-            Some(format!("{error}; update or remove the service"))
+            Some(warnings::against_policy(error))
         }
     }
 }

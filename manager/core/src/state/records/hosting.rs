@@ -120,6 +120,9 @@ pub(crate) struct StackExpiry {
     pub(crate) expires_at_ns: u64,
     /// The swarm time at which it was set.
     pub(crate) set_at_ns: u64,
+    /// Whether a deploy without an expiry keeps it, because it was not from the stack's file.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lasts: bool,
 }
 
 impl Record for StackExpiry {

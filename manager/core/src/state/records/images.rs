@@ -14,6 +14,17 @@ impl Record for BuiltImage {
     const KIND: &'static str = "built-image";
 }
 
+/// Stored under the name of a loaded image that was pushed, until the name is loaded again. The name
+/// then means its registry's image.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PushedImage {
+    pub(crate) digest: String,
+}
+
+impl Record for PushedImage {
+    const KIND: &'static str = "pushed-image";
+}
+
 /// Marks a service that got such a name. Its key is the service's ID. It stays until the service is
 /// removed, because a rollback can return to the name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

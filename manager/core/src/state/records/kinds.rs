@@ -149,6 +149,7 @@ record_kinds! {
     calendars: Calendar => Nothing, Nothing;
     backups: BackupSettings => Nothing, NodeParts;
     built_images: BuiltImage => Nothing, Nothing;
+    pushed_images: PushedImage => Nothing, Nothing;
     certificates: RouteCertificate => Nothing, SwarmPart;
     dns_challenges: DnsChallenge => Nothing, Nothing;
     expired: Expired => Nothing, Nothing;

@@ -24,7 +24,7 @@ pub(crate) struct Volume {
     /// That node's name, for messages after it is removed.
     pub(crate) hostname: String,
     /// The slots that use it, as `SERVICE.SLOT`, each since a time in nanoseconds of swarm time. They
-    /// outlive their tasks and their services.
+    /// outlive their tasks and their services. The time is 0 until a slot has run there.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) slots: BTreeMap<String, u64>,
     /// The time of its last move, restore or removal. A slot that has not run since must start here.

@@ -8,19 +8,23 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{Protocol, RouteSpec, ServiceSpec};
+use skep_api::{Protocol, RouteSpec, ServiceSpec, Warnings};
+
+use crate::state::warnings;
 
 /// The protected routes that are examined. Each is compared with all routes of its service.
 const EXAMINED_MAX: usize = 64;
 
-/// The first way around a protection, if there is one. `routes` are those of `spec`.
-pub(crate) fn warning(spec: &ServiceSpec, routes: &[RouteSpec]) -> Option<String> {
+/// Adds the first open route and the first port that lead around a protection. `routes` are those of `spec`.
+pub(crate) fn find(spec: &ServiceSpec, routes: &[RouteSpec], found: &mut Warnings) {
     let (protected, open): (Vec<_>, Vec<_>) = routes.iter().partition(|route| route.is_protected());
     let places: BTreeSet<_> = protected.iter().map(|route| (&route.host, &route.path)).collect();
-    protected.iter().take(EXAMINED_MAX).find_map(|route| {
+    let (mut by_route, mut by_port) = (None, None);
+    for route in protected.iter().take(EXAMINED_MAX) {
         let may_share = |port: Option<u16>| port.zip(route.port).is_none_or(|(a, b)| a == b);
         let mut ports = spec.endpoint.ports.iter();
-        let is_published = ports.any(|it| it.protocol == Protocol::Tcp && may_share(Some(it.target)));
+        let is_published =
+            ports.any(|it| it.protocol == Protocol::Tcp && may_share(Some(it.target)));
         let reaches = |other: &&&RouteSpec| {
             let is_shielded = !route.strip_prefix
                 && !other.strip_prefix
@@ -31,16 +35,12 @@ pub(crate) fn warning(spec: &ServiceSpec, routes: &[RouteSpec]) -> Option<String
                 && may_share(other.port)
                 && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         };
-        let way = match open.iter().find(reaches) {
-            Some(other) => format!("route {other}"),
-            None if is_published => "a published port".to_owned(),
-            None => return None,
-        };
-        Some(format!(
-            "service {}: {way} serves the paths of route {route} without its `basic_auth` or `allow_from`",
-            spec.name
-        ))
-    })
+        let other = by_route.is_none().then(|| open.iter().find(reaches)).flatten();
+        by_route = by_route.or(other.map(|other| warnings::open_route(&spec.name, other, route)));
+        by_port = by_port.or(is_published.then(|| warnings::open_port(&spec.name, route)));
+    }
+    found.dangers.extend(by_route);
+    found.notes.extend(by_port);
 }
 
 /// The prefix of the paths that the service sees.
@@ -66,7 +66,14 @@ mod tests {
             let admin =
                 r#"{"host": "a/admin", "port": 80, "basic_auth": "s", "redirect_from": "c"}"#;
             let routes = RouteSpec::parse_list(&format!("[{admin}, {others}]")).unwrap();
-            let warning = warning(&service_spec("web", &[settings]), &routes);
+            let mut found = Warnings::default();
+            find(&service_spec("web", &[settings]), &routes, &mut found);
+            assert_eq!(
+                found.dangers.is_empty(),
+                !way.is_some_and(|it| it.starts_with("route")),
+                "{others}"
+            );
+            let warning = found.into_notes().pop().map(String::from);
             assert_eq!(warning.is_some(), way.is_some(), "{others}");
             assert!(warning.unwrap_or_default().contains(way.unwrap_or_default()), "{others}");
         }

@@ -10,12 +10,12 @@
 //! keeps the replicas that share it [on one node](stays_on_one_node).
 
 use skep_api::{
-    BLOBS_DIRECTORY, BLOBS_PACKAGE, BlobBucket, CollectMap, Error, Mode, Mount, MountKind, Result,
-    STACK_LABEL, ServiceSpec,
+    BLOBS_DIRECTORY, BLOBS_PACKAGE, BlobBucket, CollectMap, Danger, Error, Mode, Mount, MountKind,
+    Note, Result, STACK_LABEL, ServiceSpec,
 };
 
 use crate::query::constraint::all_hold;
-use crate::state::{View, path};
+use crate::state::{View, path, warnings};
 use crate::write::volumes::volume_warnings;
 
 pub(super) fn check(spec: &ServiceSpec) -> Result<()> {
@@ -36,12 +36,12 @@ pub fn place_blobs(
     spec: &mut ServiceSpec,
     before: Option<&ServiceSpec>,
     imports: &[String],
-) -> Vec<String> {
+) -> Vec<Note> {
     let default = default_mount(spec);
     let had_default = before.and_then(mount).is_some_and(|it| *it == default);
     let is_used = imports.iter().any(|name| name.starts_with(BLOBS_PACKAGE))
         || (imports.is_empty() && had_default);
-    let mut warnings = Vec::from_iter(before.and_then(|old| revealed_credentials(old, spec)));
+    let mut warnings = Vec::new();
     if !is_used {
         return warnings;
     }
@@ -53,22 +53,17 @@ pub fn place_blobs(
         spec.labels.entry("skep.volume_affinity".into()).or_insert_with(|| "required".into());
         warnings.extend(volume_warnings(view, spec));
     }
-    let name = &spec.name;
-    warnings.extend(risk(view, spec).map(|risk| format!("service {name} {risk}")));
+    warnings.extend(risk(view, spec));
     warnings
 }
 
-/// The warning for a secret that outlasts the option which kept it from the tasks.
-fn revealed_credentials(old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
+/// The danger of a secret that outlasts the option which kept it from the tasks.
+pub(crate) fn revealed_credentials(old: &ServiceSpec, new: &ServiceSpec) -> Option<Danger> {
     let withheld =
         |spec: &ServiceSpec| Some(spec.options().blobs.as_ref()?.credentials_path.clone());
     let path = withheld(old).filter(|path| withheld(new).as_ref() != Some(path))?;
-    crate::write::stores::has_secret_at(new, &path).then(|| {
-        format!(
-            "service {} can now read its bucket's credentials at {path}; remove that secret",
-            new.name
-        )
-    })
+    crate::write::stores::has_secret_at(new, &path)
+        .then(|| warnings::revealed_credentials(&new.name, path))
 }
 
 fn default_mount(spec: &ServiceSpec) -> Mount {
@@ -111,7 +106,7 @@ pub(crate) fn stays_on_one_node(view: &View, spec: &ServiceSpec) -> bool {
 }
 
 /// Why a task may not find a blob that another has stored.
-fn risk(view: &View, spec: &ServiceSpec) -> Option<String> {
+fn risk(view: &View, spec: &ServiceSpec) -> Option<Note> {
     let mount = mount(spec).filter(|_| spec.options().blobs.is_none())?;
     let has_several =
         !matches!(spec.mode, Mode::Replicated { replicas: 0 | 1 }) || spec.autoscale().is_some();
@@ -122,20 +117,18 @@ fn risk(view: &View, spec: &ServiceSpec) -> Option<String> {
         let mut nodes = tasks.filter(|it| it.is_active()).filter_map(|it| it.node);
         spreads && nodes.next().is_some_and(|first| nodes.any(|it| it != first))
     };
-    let fix = format!("mount a named volume at {BLOBS_DIRECTORY}");
+    let name = &spec.name;
     match &mount.kind {
-        MountKind::Tmpfs { .. } => Some(format!("cannot keep blobs in a tmpfs; {fix}")),
+        MountKind::Tmpfs { .. } => Some(warnings::blobs_in_tmpfs(name, BLOBS_DIRECTORY)),
         MountKind::Volume { source: None, .. } => {
-            Some(format!("loses its blobs with each task; {fix}"))
+            Some(warnings::blobs_in_anonymous_volume(name, BLOBS_DIRECTORY))
         }
         _ if spec.task.component.read_only && !mount.read_only => {
-            Some("cannot write blobs, because `read_only` also applies to its volumes".to_owned())
+            Some(warnings::read_only_blobs(name))
         }
-        MountKind::Volume { .. } if (spreads && !stays_on_one_node(view, spec)) || is_spread() => Some(
-            "has separate blobs on each node; to share them, name a bucket in the option `blobs`, \
-             or constrain it to one node"
-                .to_owned(),
-        ),
+        MountKind::Volume { .. } if (spreads && !stays_on_one_node(view, spec)) || is_spread() => {
+            Some(warnings::separate_blobs(name))
+        }
         _ => None,
     }
 }
@@ -184,7 +177,7 @@ mod tests {
     fn replicas_that_are_already_spread_get_a_warning() {
         let mut swarm = cluster("node n1\nnode n2");
         swarm.run("svc web replicas=2\nrun");
-        let said = place_blobs(&swarm.view(), &mut spec("scaled"), None, &[IMPORT.into()]).concat();
+        let said = place_blobs(&swarm.view(), &mut spec("scaled"), None, &[IMPORT.into()]).join("");
         assert!(said.contains("separate blobs on each node"), "{said}");
     }
 
@@ -205,7 +198,7 @@ mod tests {
             (Some("bucket"), "plain", Some(IMPORT), volume, None),
         ] {
             let (mut new, imports) = (spec(form), Vec::from_iter(import.map(str::to_owned)));
-            let said = place_blobs(&view, &mut new, before.map(spec).as_ref(), &imports).concat();
+            let said = place_blobs(&view, &mut new, before.map(spec).as_ref(), &imports).join("");
             assert_eq!(place(&new).as_deref(), expected, "{before:?} {form}");
             assert_eq!(new.options().requires_volumes == Some(true), expected == volume);
             assert!(warning.map_or(said.is_empty(), |it| said.contains(it)), "{form}: {said}");

@@ -19,7 +19,7 @@ mod tests;
 use skep_api::variables::SKEP_ENTRY_SCRIPT;
 use skep_api::{
     Availability, EndpointSpec, EntryScript, Error, Healthcheck, Id, IdGen, Mode, MountKind, Node,
-    NodeState, OrderBy, RestartCondition, Result, Service, ServiceOptions, ServiceSpec, Slot,
+    NodeState, Note, OrderBy, RestartCondition, Result, Service, ServiceOptions, ServiceSpec, Slot,
     StoreScope, Task, TaskState, Workload, WorkloadKind,
 };
 
@@ -29,7 +29,8 @@ use crate::query::mounts::{Mounts, has_volumes};
 use crate::query::rollout;
 use crate::query::tenancy::allowed::allows_node;
 use crate::state::labels::{INVOKE_LABEL, RunOf};
-use crate::state::{Change, Connectivity, Object, ServiceTriggers, View, refused};
+use crate::state::{Change, Connectivity, Object, ServiceTriggers, View, refused, warnings};
+use crate::write::volumes::adopt;
 use crate::{is_up_to_date, target};
 
 /// The options that say what a task can reach. The others concern traffic, scaling and updates, or
@@ -70,7 +71,7 @@ pub struct CommandRequest {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommandJob {
     pub id: Id<Service>,
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Note>,
 }
 
 /// Whether this is the job of a command, which ends with its user's connection.
@@ -113,7 +114,7 @@ pub fn admit_command(
         let (host, image) = (&node.description.hostname, &earlier.spec.task.component.image);
         let shown = swarm.revision_of(origin, &earlier.spec);
         let shown = shown.map_or_else(|| format!("image {image}"), |id| format!("revision {id}"));
-        format!("the command uses the earlier version that node {host} has: {shown}")
+        warnings::command_of_earlier_version(host, shown)
     });
     let origin = earlier.as_ref().unwrap_or(origin);
     if let Some(call) = &request.invoke {
@@ -254,7 +255,7 @@ fn job_spec(origin: &ServiceSpec, request: &CommandRequest, id: Id<Service>) -> 
 }
 
 /// The warnings about volumes that belong to one task.
-fn unshared_volumes(view: &View, service: &Service) -> Vec<String> {
+fn unshared_volumes(view: &View, service: &Service) -> Vec<Note> {
     let settings = view.service_settings(service);
     let anonymous = settings.mounts.iter().filter(|(mount, _)| match &mount.kind {
         MountKind::Volume { source, .. } => {
@@ -262,9 +263,7 @@ fn unshared_volumes(view: &View, service: &Service) -> Vec<String> {
         }
         MountKind::Bind { .. } | MountKind::Tmpfs { .. } => false,
     });
-    let warning = |path: &str| {
-        format!("the command gets an empty volume at {path}, because only named volumes are shared")
-    };
+    let warning = |path: &str| warnings::command_without_volume(path);
     anonymous.map(|(mount, _)| warning(&mount.target)).collect()
 }
 
@@ -273,7 +272,7 @@ struct Place<'a> {
     /// `None` leaves it to the scheduler.
     node: Option<&'a Node>,
     slot: Slot,
-    warning: Option<String>,
+    warning: Option<Note>,
 }
 
 /// The nodes on which a service runs or ran.
@@ -327,11 +326,10 @@ impl<'a> Places<'a> {
         let warning = node.filter(|_| self.has_local_data).and_then(|node| {
             let host = &node.description.hostname;
             match (wanted, here) {
-                (Some(_), None) => Some(format!("node {host} may have no data of {name}")),
-                (None, _) if self.tasks.iter().any(is_elsewhere) => Some(format!(
-                    "{name} has several tasks; the command gets the local data of {name}.{slot} on \
-                     node {host}, and `--node` chooses another"
-                )),
+                (Some(_), None) => Some(warnings::command_on_other_node(host, name)),
+                (None, _) if self.tasks.iter().any(is_elsewhere) => {
+                    Some(warnings::command_of_one_task(name, slot, host))
+                }
                 _ => None,
             }
         });
@@ -358,11 +356,13 @@ impl<'a> Places<'a> {
         let (view, service) = (self.view, self.service);
         let first = self.tasks.first();
         let slot = (service.id, self.first_slot(None));
-        let home = Mounts::new(view, slot, &service.spec, &service.meta.stack).home();
+        let mounts = Mounts::new(view, slot, &service.spec, &service.meta.stack);
+        let adopted = || adopt::sources(&mounts).pop().map(|it| (it.node, it.hostname));
+        let home = mounts.home().map(|it| (it.node, it.hostname)).or_else(adopted);
         match home.filter(|_| !first.is_some_and(|(task, _)| runs(task))) {
             None => Ok(first.map(|(_, node)| *node)),
-            Some(home) => view.node(home.node).map(Some).ok_or_else(|| {
-                let (name, host) = (&service.spec.name, &home.hostname);
+            Some((node, host)) => view.node(node).map(Some).ok_or_else(|| {
+                let name = &service.spec.name;
                 refused(format!("the volumes of {name} are on node {host}, which was removed"))
                     .hint("choose another node with `--node`")
             }),

@@ -1,8 +1,9 @@
 //! The differences between two service specs in compose terms, as a dry run shows them.
 
-use skep_api::{ComponentSpec, NetworkSpec, ServiceSpec};
+use skep_api::{ComponentSpec, NetworkSpec, STACK_IMAGE_LABEL, ServiceSpec};
 
 use crate::state::image_defaults::ImageDefaults;
+use crate::write::follow::Tag;
 
 /// The parts of the spec that changed.
 pub(super) fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'static str> {
@@ -26,7 +27,7 @@ pub(super) fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'static 
         ("logging", old.task.log_driver != new.task.log_driver),
         ("ports", old.endpoint.ports != new.endpoint.ports),
         ("deploy.endpoint_mode", old.endpoint.mode != new.endpoint.mode),
-        ("deploy.labels", old.labels != new.labels),
+        ("deploy.labels", labels_differ(old, new)),
         ("deploy.replicas", old.mode != new.mode),
         ("deploy.resources.limits", old.task.limits != new.task.limits),
         ("deploy.resources.reservations", old.task.reservations != new.task.reservations),
@@ -49,10 +50,35 @@ pub(super) fn network_differences(old: &NetworkSpec, new: &NetworkSpec) -> Vec<&
     parts.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name).collect()
 }
 
+/// How a file spells the image is no difference, unless that decides whether a tag is followed.
+fn labels_differ(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let [a, b] = [old, new].map(|it| it.labels.iter().filter(|(key, _)| *key != STACK_IMAGE_LABEL));
+    a.ne(b) || Tag::of(old).is_some() != Tag::of(new).is_some()
+}
+
 fn defaults(component: &ComponentSpec) -> Option<&String> {
     component.labels.get(ImageDefaults::LABEL)
 }
 
 fn stated_labels(component: &ComponentSpec) -> impl Iterator<Item = (&String, &String)> {
     component.labels.iter().filter(|(key, _)| *key != ImageDefaults::LABEL)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tag_and_its_digest_are_the_same_image() {
+        let spelled = |image: &str| {
+            let mut spec = ServiceSpec::default();
+            spec.task.component.image = "web:1@sha256:a".to_owned();
+            spec.labels.insert(STACK_IMAGE_LABEL.to_owned(), image.to_owned());
+            spec
+        };
+        let (promoted, mut stated) = (spelled("web:1@sha256:a"), spelled("web:1"));
+        assert_eq!(differences(&promoted, &stated), [""; 0]);
+        stated.labels.insert("a".to_owned(), String::new());
+        assert_eq!(differences(&promoted, &stated), ["deploy.labels"]);
+    }
 }

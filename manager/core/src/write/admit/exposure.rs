@@ -3,16 +3,17 @@
 //! | situation | result |
 //! |---|---|
 //! | `expose_files` names a component or a path that does not exist | refused |
-//! | `expose_files` is set, and the image is not a Spin app | warning |
-//! | A volume or a secret that a component sees lies among the component's files | warning |
-//! | So does a templated config that includes a secret | warning |
-//! | No component of a Spin app can read a secret, config or volume | warning |
+//! | `expose_files` is set, and the image is not a Spin app | note |
+//! | A volume or a secret that a component sees lies among the component's files | note |
+//! | So does a templated config that includes a secret | note |
+//! | The component sees that secret or config only because `expose_files` has no path | danger |
+//! | No component of a Spin app can read a secret, config or volume | note |
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
-    App, ConfigSpec, FileExposure, FileTemplates, MountKind, Result, ServiceSpec,
-    TEMPLATE_DRIVER_LABEL, excerpt,
+    App, AppComponent, ConfigSpec, FileExposure, FileTemplates, MountKind, Note, Result,
+    ServiceSpec, TEMPLATE_DRIVER_LABEL, Warnings, excerpt,
 };
 use skep_template::Template;
 
@@ -20,13 +21,16 @@ use super::Action;
 use crate::query::live::live_versions;
 use crate::query::secrets::current_version;
 use crate::state::path::{self, CONFIGS_DIR, SECRETS_DIR};
-use crate::state::{Key, View};
+use crate::state::{Key, View, warnings};
 
 /// How many warnings one service gets. An app can have 100 components and 1,000 mounts.
 const WARNINGS_MAX: usize = 16;
 
 /// Given a component's index and a path, the directory of the component's files that contains it.
 type EnclosingDirectory<'a> = &'a dyn Fn(usize, &str) -> Option<String>;
+
+/// The components that read each variable, by their indexes.
+type Readers = BTreeMap<String, BTreeSet<usize>>;
 
 /// The absolute paths at which a service places something.
 struct Targets {
@@ -83,7 +87,7 @@ pub fn check_exposure(
     spec: &ServiceSpec,
     app: Option<&App>,
     enclosing: EnclosingDirectory<'_>,
-) -> Result<Vec<String>> {
+) -> Result<Warnings> {
     check_exposure_with_templates(spec, app, enclosing, Vec::new())
 }
 
@@ -93,22 +97,24 @@ pub fn check_exposure_with_templates(
     app: Option<&App>,
     enclosing: EnclosingDirectory<'_>,
     templates: Vec<String>,
-) -> Result<Vec<String>> {
+) -> Result<Warnings> {
     let label = FileExposure::LABEL;
     let exposed = FileExposure::parse_list(spec.labels.get(label).map_or("", String::as_str))?;
     let targets = Targets { templates, ..Targets::of(spec) };
-    let mut warnings = match app {
+    let mut dangers = Vec::new();
+    let mut notes: Vec<_> = match app {
         Some(app) => {
             let mounts = spec.task.component.mounts.iter();
             let mounts = Vec::from_iter(mounts.filter_map(|it| path::mount_point(&it.target).ok()));
             let paths: Vec<_> = targets.files().chain(mounts.iter().map(String::as_str)).collect();
             exposed.iter().try_for_each(|entry| entry.check(app, &paths))?;
-            app_warnings(spec, app, &targets, &exposed, enclosing)
+            let served = served_files(spec, app, &targets, &exposed, enclosing);
+            dangers = served.dangers;
+            let unseen = unseen_files(spec, app, &targets, &exposed);
+            served.notes.into_iter().chain(unseen).take(WARNINGS_MAX + 1).collect()
         }
         None => {
-            let unused =
-                format!("label {label} has no effect, because the image is not a Spin app");
-            let unused = (!exposed.is_empty()).then_some(unused);
+            let unused = (!exposed.is_empty()).then(|| warnings::exposure_without_app(label));
             let secrets = targets.confidential();
             let served = targets.mounts().chain(secrets).filter_map(|(kind, path)| {
                 Some(served_warning(kind, path, &enclosing(0, path)?, "the image"))
@@ -116,44 +122,78 @@ pub fn check_exposure_with_templates(
             unused.into_iter().chain(served).take(WARNINGS_MAX + 1).collect()
         }
     };
-    if let Some(last) = warnings.get_mut(WARNINGS_MAX) {
-        *last = "further warnings about its files are omitted".to_owned();
+    if let Some(last) = notes.get_mut(WARNINGS_MAX) {
+        *last = warnings::further_files();
     }
-    Ok(warnings.into_iter().map(|warning| format!("service {}: {warning}", spec.name)).collect())
+    dangers.truncate(WARNINGS_MAX);
+    let notes = notes.into_iter().map(|note| warnings::of_service(&spec.name, note)).collect();
+    Ok(Warnings { notes, dangers })
 }
 
-fn app_warnings(
+/// Whether the component at `index` can open the secret or config at `path`.
+fn sees(app: &App, exposed: &[FileExposure], readers: &Readers, index: usize, path: &str) -> bool {
+    let component = &app.components[index];
+    let is_named = exposed.iter().any(|it| it.component == component.id && it.path.is_none());
+    let is_permitted = readers_of(readers, path).is_none_or(|all| all.contains(&index));
+    is_listed(exposed, component, path)
+        || (is_permitted && (is_named || component.files.is_empty()))
+}
+
+fn is_listed(exposed: &[FileExposure], component: &AppComponent, path: &str) -> bool {
+    exposed.iter().any(|it| it.component == component.id && it.path.as_deref() == Some(path))
+}
+
+fn sees_mount(component: &AppComponent, exposed: &[FileExposure], path: &str) -> bool {
+    let mut entries = exposed.iter().filter(|entry| entry.component == component.id);
+    component.files.is_empty() || entries.any(|it| it.path.as_ref().is_none_or(|it| it == path))
+}
+
+/// The volumes and secrets that lie among the files of a component which sees them.
+fn served_files(
     spec: &ServiceSpec,
     app: &App,
     targets: &Targets,
     exposed: &[FileExposure],
     enclosing: EnclosingDirectory<'_>,
-) -> Vec<String> {
+) -> Warnings {
+    let (readers, mut found) = (app.variable_readers(), Warnings::default());
+    for (index, component) in app.components.iter().enumerate().filter(|it| !it.1.files.is_empty())
+    {
+        let (id, owner) = (shown(&component.id), format!("component `{}`", shown(&component.id)));
+        let mounts = targets.mounts().filter(|it| sees_mount(component, exposed, it.1));
+        let secrets = targets.confidential().filter(|it| sees(app, exposed, &readers, index, it.1));
+        let placed = mounts
+            .map(|it| (it, true))
+            .chain(secrets.map(|it| (it, is_listed(exposed, component, it.1))));
+        for ((kind, path), is_stated) in placed {
+            let is_full =
+                if is_stated { found.notes.len() } else { found.dangers.len() } > WARNINGS_MAX;
+            match (!is_full).then(|| enclosing(index, path)).flatten() {
+                None => {}
+                Some(directory) if is_stated => {
+                    found.notes.push(served_warning(kind, path, &directory, &owner))
+                }
+                Some(directory) => found.dangers.push(warnings::served_secret(
+                    &spec.name,
+                    kind,
+                    shown(path),
+                    shown(&directory),
+                    &id,
+                )),
+            }
+        }
+    }
+    found
+}
+
+/// The files and volumes that no component can open.
+fn unseen_files(
+    spec: &ServiceSpec,
+    app: &App,
+    targets: &Targets,
+    exposed: &[FileExposure],
+) -> Vec<Note> {
     let readers = &app.variable_readers();
-    let sees = move |index: usize, path: &str| {
-        let component = &app.components[index];
-        let mut entries = exposed.iter().filter(|entry| entry.component == component.id);
-        let is_named = entries.clone().any(|entry| entry.path.is_none());
-        let is_permitted = readers_of(readers, path).is_none_or(|all| all.contains(&index));
-        entries.any(|entry| entry.path.as_deref() == Some(path))
-            || (is_permitted && (is_named || component.files.is_empty()))
-    };
-    let sees_mount = move |index: usize, path: &str| {
-        let component = &app.components[index];
-        let mut entries = exposed.iter().filter(|entry| entry.component == component.id);
-        component.files.is_empty() || entries.any(|it| it.path.as_ref().is_none_or(|it| it == path))
-    };
-    let components = app.components.iter().enumerate();
-    let with_files = components.filter(|(_, component)| !component.files.is_empty());
-    let served = with_files.flat_map(|(index, component)| {
-        let owner = format!("component `{}`", shown(&component.id));
-        let secrets = targets.confidential().filter(move |(_, path)| sees(index, path));
-        let placed =
-            targets.mounts().filter(move |(_, path)| sees_mount(index, path)).chain(secrets);
-        placed.filter_map(move |(kind, path)| {
-            Some(served_warning(kind, path, &enclosing(index, path)?, &owner))
-        })
-    });
     // The node reads a store's password, a language model's token and a private CA itself.
     let skep_api::ServiceOptions { connections, stores, blobs, llm, .. } = &**spec.options();
     let passwords = stores.values().filter_map(|it| it.redis.as_ref()?.password_file.as_ref());
@@ -163,46 +203,31 @@ fn app_warnings(
         readers_of(readers, path).is_none()
             && !connections.iter().any(|settings| settings.has_ca_at(path))
             && passwords.iter().all(|password| *password != path)
-            && !(0..app.components.len()).any(|index| sees(index, path))
+            && !(0..app.components.len()).any(|index| sees(app, exposed, readers, index, path))
     });
     let unread = unread.map(|path| {
         let path = shown(path);
-        format!(
-            "no component can open `{path}`, because each has files of its own, and no variable \
-             has that name. If one needs the file, add `COMPONENT:{path}` to the option \
-             `expose_files`."
-        )
+        warnings::unread_file(path)
     });
     let unseen = targets.volumes.iter().filter(|path| {
         !app.components.is_empty()
             && *path != skep_api::BLOBS_DIRECTORY
-            && !(0..app.components.len()).any(|index| sees_mount(index, path))
+            && !app.components.iter().any(|it| sees_mount(it, exposed, path))
     });
     let unseen = unseen.map(|path| {
         let path = shown(path);
-        format!(
-            "no component can open the volume at `{path}`, because each has files of its own. If \
-             one needs it, add `COMPONENT:{path}` to the option `expose_files`."
-        )
+        warnings::unread_volume(path)
     });
-    served.chain(unread).chain(unseen).take(WARNINGS_MAX + 1).collect()
+    unread.chain(unseen).take(WARNINGS_MAX + 1).collect()
 }
 
 /// The components that read the variable which the file at `path` sets, if it sets one.
-fn readers_of<'a>(
-    readers: &'a BTreeMap<String, BTreeSet<usize>>,
-    path: &str,
-) -> Option<&'a BTreeSet<usize>> {
+fn readers_of<'a>(readers: &'a Readers, path: &str) -> Option<&'a BTreeSet<usize>> {
     readers.get(path.rsplit('/').next()?)
 }
 
-fn served_warning(kind: &str, path: &str, directory: &str, owner: &str) -> String {
-    format!(
-        "the {kind} at `{}` lies inside `{}`, which holds files of {owner}. If that directory is \
-         served, visitors can download the {kind}'s content. Keep the two in separate directories.",
-        shown(path),
-        shown(directory)
-    )
+fn served_warning(kind: &str, path: &str, directory: &str, owner: &str) -> Note {
+    warnings::served_file(kind, shown(path), shown(directory), owner)
 }
 
 fn shown(text: &str) -> String {
@@ -270,6 +295,7 @@ mod tests {
         let kind = MountKind::Volume { source: None, labels: BTreeMap::new(), subpath: None };
         component.mounts.push(Mount { kind, target: volume.into(), read_only: false });
         check_exposure(&spec, app, &|_, path| path.starts_with("/srv/").then(|| "/srv".into()))
+            .map(|it| Note::texts(it.into_notes()))
     }
 
     #[test]
@@ -328,13 +354,14 @@ mod tests {
             let configs = [ConfigSpec { name: "c".into(), labels, data: Vec::from(text).into() }];
             for app in [None, Some(&app)] {
                 let templates = secret_templates(&view, &spec, &configs);
-                let mut warnings = check_exposure_with_templates(
+                let warnings = check_exposure_with_templates(
                     &spec,
                     app,
                     &|_, _| Some("/srv".into()),
                     templates,
                 )
                 .expect("admitted");
+                let mut warnings = warnings.into_notes();
                 warnings.retain(|it| it.contains("secret at `/srv/c` lies inside `/srv`"));
                 assert_eq!(warnings.len(), expected, "{text}");
             }

@@ -1,12 +1,12 @@
 //! The admission of a service that is bound to an external server.
 
-use skep_api::{Error, ExternalServer, HOST_GATEWAY_NAME, Result, ServiceSpec};
+use skep_api::{Error, ExternalServer, HOST_GATEWAY_NAME, Note, Result, ServiceSpec};
 
 use crate::ImageDefaults;
-use crate::state::View;
+use crate::state::{View, warnings};
 
 /// Prepares a user's spec for admission, if it has the option `external`. Returns the notices.
-pub fn bind_external(view: &View, spec: &mut ServiceSpec) -> Vec<String> {
+pub fn bind_external(view: &View, spec: &mut ServiceSpec) -> Vec<Note> {
     let mut notices = ExternalServer::bind(spec);
     let Some(server) = ExternalServer::of(spec) else { return notices };
     spec.task.component.labels.remove(ImageDefaults::LABEL);
@@ -15,11 +15,7 @@ pub fn bind_external(view: &View, spec: &mut ServiceSpec) -> Vec<String> {
         && !spec.options().is_local
         && view.nodes().nth(1).is_some()
     {
-        notices.push(format!(
-            "service {}: {HOST_GATEWAY_NAME} is the machine of whichever node gets its task; name \
-             the server's node with a constraint such as `node.hostname == NAME`",
-            spec.name
-        ));
+        notices.push(warnings::any_host_gateway(&spec.name, HOST_GATEWAY_NAME));
     }
     notices
 }

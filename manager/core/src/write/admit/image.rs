@@ -1,9 +1,9 @@
 //! Images that users load into the swarm.
 
-use skep_api::{Error, ErrorKind, Id, IdGen, Image, ImageInfo, Meta, Result};
+use skep_api::{Digest, Error, ErrorKind, Id, IdGen, Image, ImageInfo, Meta, Result};
 
 use crate::query::needs::{Removal, Resource};
-use crate::state::{Change, Key, Object, View, not_found};
+use crate::state::{Change, Key, Object, PushedImage, View, not_found};
 use crate::write::tenant_data::namespace;
 
 /// How many names of loaded images a swarm keeps: every manager holds all of them.
@@ -34,6 +34,26 @@ pub fn admit_put_image(
             .hint("remove some with `skep image rm`"));
     }
     Ok(vec![Change::Create(Object::Image(object))])
+}
+
+impl View {
+    /// The loaded images whose names mean their registries' images.
+    pub fn pushed_images(&self) -> impl Iterator<Item = &Image> {
+        self.all::<PushedImage>().filter_map(|(name, pushed)| {
+            self.image_named(name).filter(|it| it.info.digest.to_string() == pushed.digest)
+        })
+    }
+
+    /// The changes which record that `name` was `pushed` with that digest, or else was loaded.
+    pub fn note_push(&self, name: &str, pushed: Option<Digest>) -> Vec<Change> {
+        let mut changes = self.remove_records::<PushedImage>(|key, _| match key == name {
+            true => pushed.is_none(),
+            false => self.image_named(key).is_none(),
+        });
+        let record = pushed.map(|digest| PushedImage { digest: digest.to_string() });
+        changes.extend(record.map(|record| self.put_record(name, "", &record)));
+        changes
+    }
 }
 
 /// Admits removing a name of an image, unless a live version of a service needs it.
@@ -78,6 +98,18 @@ mod tests {
         let made = changes.len();
         cluster.apply(changes);
         made
+    }
+
+    #[test]
+    fn a_name_means_the_registrys_image_from_its_push_until_its_next_load() {
+        let mut swarm = cluster("node n1");
+        for (digest, is_pushed) in [(1, false), (1, true), (1, false), (3, true), (5, false)] {
+            let (view, info) = (swarm.view(), info(digest));
+            let noted = view.note_push("r.example/a:1", is_pushed.then_some(info.digest));
+            let listed = admit_put_image(&view, "r.example/a:1", info, &mut swarm.ids).unwrap();
+            swarm.apply([listed, noted].concat());
+            assert_eq!(swarm.view().pushed_images().count(), usize::from(is_pushed), "{digest}");
+        }
     }
 
     #[test]

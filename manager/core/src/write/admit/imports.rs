@@ -4,10 +4,11 @@
 //! therefore check the component again, as the task's grant tells them to.
 
 use skep_api::{
-    Error, Result, Service, ServiceSpec, SwarmSettings, Wasi03Policy, Workload, excerpt,
+    App, Error, Result, Service, ServiceSpec, SwarmSettings, Warnings, Wasi03Policy, Workload,
+    excerpt,
 };
 
-use crate::state::View;
+use crate::state::{View, name_some, warnings};
 
 /// How many imports a message names. Spin's Python SDK imports about a dozen that Skep lacks.
 const NAMED_MAX: usize = 16;
@@ -42,9 +43,30 @@ pub(crate) fn admit_imports(
     }
 }
 
-/// The warning for a service whose image has imports that the host lacks.
-pub fn missing_imports_warning(spec: &ServiceSpec, missing: &[String]) -> Option<String> {
-    describe_missing(spec, missing).map(|text| format!("{text}. Calling one of them traps."))
+/// The warnings about the imports that the host lacks, and about the models of `app`.
+///
+/// SDKs import all interfaces of WASI and of Spin, and call few of them. An app imports any other
+/// interface in order to call it.
+pub fn import_warnings(spec: &ServiceSpec, missing: &[String], app: Option<&App>) -> Warnings {
+    let is_of_sdk =
+        |name: &String| ["wasi:", "fermyon:", "spin:"].iter().any(|it| name.starts_with(it));
+    let (of_sdk, own): (Vec<_>, Vec<_>) = missing.iter().cloned().partition(is_of_sdk);
+    let mut found = Warnings::default();
+    found.notes.extend(describe_missing(spec, &of_sdk).map(warnings::missing_imports));
+    found
+        .dangers
+        .extend((!own.is_empty()).then(|| warnings::unprovided_imports(&spec.name, list(&own))));
+    let components =
+        app.filter(|_| spec.options().llm.is_none()).map_or(&[][..], |it| &it.components);
+    let callers = Vec::from_iter(components.iter().filter(|it| !it.ai_models.is_empty()));
+    match name_some(callers.iter().map(|it| excerpt(&it.id).escape_debug().to_string())) {
+        None => {}
+        Some(_) if callers.len() == components.len() => {
+            found.dangers.push(warnings::no_model_server(&spec.name))
+        }
+        Some(names) => found.notes.push(warnings::failing_model_calls(&spec.name, names)),
+    }
+    found
 }
 
 /// Whether workers must refuse the component of a task of `service` if it uses WASI 0.3.
@@ -69,14 +91,18 @@ pub(crate) fn denies_wasi_0_3(
 }
 
 fn describe_missing(spec: &ServiceSpec, missing: &[String]) -> Option<String> {
+    let (image, names) = (image_name(spec), list(missing));
+    (!missing.is_empty())
+        .then(|| format!("image {image} has imports that Skep does not provide: {names}"))
+}
+
+fn list(missing: &[String]) -> String {
     let shown = |name: &String| excerpt(name).escape_debug().to_string();
     let mut names: Vec<_> = missing.iter().take(NAMED_MAX).map(shown).collect();
     if missing.len() > NAMED_MAX {
         names.push(format!("and {} more", missing.len() - NAMED_MAX));
     }
-    let (image, names) = (image_name(spec), names.join(", "));
-    (!missing.is_empty())
-        .then(|| format!("image {image} has imports that Skep does not provide: {names}"))
+    names.join(", ")
 }
 
 fn image_name(spec: &ServiceSpec) -> &str {

@@ -15,6 +15,7 @@ pub(crate) mod blobs;
 mod command;
 mod config;
 mod connections;
+pub(crate) mod dangers;
 mod diff;
 pub(crate) mod docker_api;
 mod exposure;
@@ -74,7 +75,7 @@ pub use self::exposure::{
 };
 pub use self::image::{admit_put_image, admit_remove_image};
 pub(crate) use self::imports::denies_wasi_0_3;
-pub use self::imports::missing_imports_warning;
+pub use self::imports::import_warnings;
 pub use self::network::{admit_create_network, admit_remove_network, refuse_predefined};
 pub use self::node::{Force, admit_remove_node, admit_update_node};
 pub use self::node_call::admit_node_call;

@@ -6,18 +6,18 @@
 //! | `ipam` | a warning: tasks and services hold addresses of the old subnet |
 //! | anything, with `--compat=swarm` | a warning |
 
-use skep_api::{Compat, Network, NetworkSpec, Result, STACK_LABEL, Subnet};
+use skep_api::{Compat, Network, NetworkSpec, Note, Result, STACK_LABEL, Subnet};
 
 use super::diff::network_differences;
 use super::network;
-use crate::state::{Change, Object, View};
+use crate::state::{Change, Object, View, warnings};
 
 /// Warnings about the changes to `networks` that a deploy of `stack` does not apply.
 pub(crate) fn unapplied_network_changes(
     view: &View,
     stack: &str,
     networks: &[NetworkSpec],
-) -> Vec<String> {
+) -> Vec<Note> {
     let warning = |spec: &NetworkSpec| {
         let old = view.network_named(&spec.name)?;
         let mut keys = Vec::new();
@@ -27,15 +27,8 @@ pub(crate) fn unapplied_network_changes(
             keys = network_differences(&old.spec, &spec);
         }
         keys.extend((!has_addresses(old, spec)).then_some("ipam"));
-        (!keys.is_empty()).then(|| {
-            format!(
-                "network {} already exists with subnet {}, so the change to `{}` is not applied: \
-                 run `skep stack rm {stack}` and deploy again, or rename the network in the file",
-                spec.name,
-                old.subnet,
-                keys.join("`, `")
-            )
-        })
+        (!keys.is_empty())
+            .then(|| warnings::unchanged_network(&spec.name, &old.subnet, keys.join("`, `"), stack))
     };
     networks.iter().filter_map(warning).collect()
 }

@@ -1,6 +1,8 @@
 //! Admission of pins. [`crate::query::targets::pin`] describes their effect.
 
-use skep_api::{Error, ErrorKind, Id, Mode, Node, Result, Service, Slot, Task, TaskState, excerpt};
+use skep_api::{
+    Error, ErrorKind, Id, Mode, Node, Note, Result, Service, Slot, Task, TaskState, excerpt,
+};
 
 use crate::query::live::live_versions;
 use crate::query::nodes::has_target;
@@ -8,7 +10,7 @@ use crate::query::owned_slot::{last_established, release};
 use crate::query::rollout;
 use crate::query::targets::pin::key;
 use crate::query::updates::replaces_tasks;
-use crate::state::{Change, KeptWorkload, Object, Pin, View, name_some, not_found};
+use crate::state::{Change, KeptWorkload, Object, Pin, View, name_some, not_found, warnings};
 
 /// The result of pinning or unpinning a node.
 #[derive(Debug, Default)]
@@ -18,7 +20,7 @@ pub struct PinOutcome {
     /// The names of the services that are now pinned, or no longer.
     pub services: Vec<String>,
     /// What a pin does not cover.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Note>,
 }
 
 impl PinOutcome {
@@ -64,9 +66,9 @@ pub fn admit_pin_node(view: &View, node: Id<Node>, stack: Option<&str>) -> Resul
         return Err(Error::new(ErrorKind::FailedPrecondition, message)
             .hint("give a device's services `mode: global`, and select it with a constraint"));
     }
-    outcome.warnings.extend(name_some(uncovered.into_iter()).map(|names| {
-        format!("not pinned, because they are replicated or have not run on {name}: {names}")
-    }));
+    outcome
+        .warnings
+        .extend(name_some(uncovered.into_iter()).map(|names| warnings::unpinned(name, names)));
     Ok(outcome.for_node(node))
 }
 

@@ -5,19 +5,20 @@
 //! | draft | an `admit_*` function turns the request into changes |
 //! | [`Admission::complete`] | records what the services' images are |
 //! | [`Admission::check`] | records owners and roll-outs, and applies the rules that span objects |
-//! | report | lists the warnings and the losses |
+//! | report | lists the notes and the losses, and refuses the dangers that the caller has not accepted |
 //! | record | adds the audit entry and the stacks' revisions |
 
 use std::collections::BTreeMap;
 
 use skep_api::capability::{INTERPRETERS, INVOKE};
 use skep_api::{
-    App, Author, Id, IdGen, ImageInfo, Provenance, Result, Role, Secret, Service, Time,
-    TriggerSummary, Workload, WorkloadKind,
+    App, Author, Danger, Id, IdGen, ImageInfo, Note, Provenance, Result, Role, Secret, Service,
+    Time, TriggerSummary, Warnings, Workload, WorkloadKind,
 };
 
 use super::audit::note_scoped_deed;
 use super::command::admit_library;
+use super::dangers::judge;
 use super::docker_api::admit_docker_api;
 use super::imports::admit_imports;
 use super::network_update::unapplied_network_changes;
@@ -33,13 +34,13 @@ use crate::query::capabilities::note_interfaces;
 use crate::query::in_shell::admit_shell_use;
 use crate::state::{Change, Object, View};
 use crate::write::decide::placement_warnings;
-use crate::write::hosting::admit_stack_expiry;
+use crate::write::hosting::Expiry;
 use crate::write::losses::{Occasion, losses};
 use crate::write::revision::{self, Pruned};
 use crate::write::rollback_workload::note_rollback_workloads;
 use crate::write::routes::admit_routes;
 use crate::write::scoped_images::note_scoped_images;
-use crate::write::stores::{admit_store_scopes, store_server_warnings};
+use crate::write::stores::{admit_store_scopes, store_server_dangers};
 use crate::write::tenancy::{admit_tenant_limits, conceal_names};
 use crate::write::triggers::note_triggers;
 use crate::write::volumes::admit_volumes;
@@ -53,9 +54,9 @@ pub struct Plan {
     /// The actions to report, in order.
     pub actions: Vec<Action>,
     /// The warnings other than losses.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Note>,
     /// What the write gives up, and the tasks that it removes, moves or holds back.
-    pub losses: Vec<String>,
+    pub losses: Vec<Note>,
 }
 
 impl From<Vec<Change>> for Plan {
@@ -69,16 +70,20 @@ impl From<Vec<Change>> for Plan {
 pub enum WriteKind<'a> {
     /// It gives no service a new image, and reports no losses.
     Plain,
-    /// It creates services or rolls them back.
-    Services,
+    /// It creates a service.
+    Create,
+    /// It rolls services back, which no danger prevents.
+    Rollback,
     /// It updates one service.
     Update(Id<Service>),
+    /// The same from a stack file, as Docker's client deploys.
+    FileUpdate(Id<Service>),
     /// It deploys a stack.
     Deploy {
         /// The stack, with its images pinned.
         stack: &'a StackRequest,
-        /// Its new expiry. With `None`, it keeps the one that it has.
-        expires: Option<&'a str>,
+        /// What becomes of its expiry.
+        expiry: Expiry<'a>,
     },
 }
 
@@ -111,6 +116,10 @@ pub struct Admission<'a> {
     pub by: Author,
     /// For the revisions that the write creates.
     pub provenance: Provenance,
+    /// The keys of the dangers that the caller accepts; `None` if the write returns to earlier specs.
+    pub accepted: Option<&'a str>,
+    /// The dangers that were found while the request's images were inspected.
+    pub dangers: &'a [Danger],
     /// Swarm time.
     pub now: Time,
     /// How many ports the leader could publish. Nodes with a lower limit enforce their own.
@@ -136,6 +145,8 @@ impl Admission<'_> {
             is_node: false,
             by: Author::default(),
             provenance: Provenance::default(),
+            accepted: Some(""),
+            dangers: &[],
             now: Time::ZERO,
             ports_max: usize::MAX,
             image: &|_| ImageFacts::default(),
@@ -156,7 +167,7 @@ impl Admission<'_> {
     ) -> Result<Plan> {
         let mut plan = self.validate(view, kind, ids, draft)?;
         if !plan.changes.is_empty() {
-            plan.losses = self.losses(view, kind, &plan.changes);
+            plan.losses = self.losses(view, kind, &plan.changes)?;
             self.record(view, ids, &mut plan.changes);
         }
         Ok(plan)
@@ -199,7 +210,6 @@ impl Admission<'_> {
         }
         if !plan.changes.is_empty() {
             self.check(view, &mut plan.changes)?;
-            plan.warnings.extend(store_server_warnings(view, &plan.changes));
         }
         Ok(plan)
     }
@@ -223,9 +233,11 @@ impl Admission<'_> {
             changes.extend(admit_put_image(view, name, info.clone(), ids)?);
         }
         match kind {
-            WriteKind::Update(id) => changes.extend(view.resubmission(id, changes)),
-            WriteKind::Deploy { stack, expires: Some(expires) } => {
-                changes.extend(admit_stack_expiry(view, &stack.stack, expires, self.now)?);
+            WriteKind::Update(id) | WriteKind::FileUpdate(id) => {
+                changes.extend(view.resubmission(id, changes))
+            }
+            WriteKind::Deploy { stack, expiry } => {
+                changes.extend(expiry.admit(view, &stack.stack, self.now)?)
             }
             _ => {}
         }
@@ -309,17 +321,25 @@ impl Admission<'_> {
         Ok(())
     }
 
-    fn losses(&self, view: &View, kind: WriteKind<'_>, changes: &[Change]) -> Vec<String> {
+    /// Refuses the write's dangers. Those that do not stop it are among the losses.
+    fn losses(&self, view: &View, kind: WriteKind<'_>, changes: &[Change]) -> Result<Vec<Note>> {
         let occasion = match kind {
-            WriteKind::Plain => return Vec::new(),
-            WriteKind::Services | WriteKind::Update(_) => Occasion::Update,
+            WriteKind::Plain => return Ok(Vec::new()),
+            WriteKind::Create | WriteKind::Rollback | WriteKind::Update(_) => Occasion::Update,
+            WriteKind::FileUpdate(_) => Occasion::FileUpdate,
             WriteKind::Deploy { stack, .. } => Occasion::Deploy(stack),
         };
-        let mut lost = losses(view, changes, occasion, self.stack);
+        let Warnings { notes: mut lost, mut dangers } = losses(view, changes, occasion, self.stack);
+        dangers.extend(store_server_dangers(view, changes));
+        dangers.extend_from_slice(self.dangers);
+        lost.extend(judge(
+            dangers,
+            self.accepted.filter(|_| !matches!(kind, WriteKind::Rollback)),
+        )?);
         lost.extend(placement_warnings(view, changes));
         lost.extend(window_notices(view, changes));
         lost.extend(subscription_warnings(view, changes, self.subscribers));
-        lost
+        Ok(lost)
     }
 
     fn record(&self, view: &View, ids: &mut IdGen, changes: &mut Vec<Change>) {

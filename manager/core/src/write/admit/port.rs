@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use skep_api::{
-    EndpointMode, EndpointSpec, Error, ErrorKind, Id, Node, PortConfig, PublishMode, Result,
+    EndpointMode, EndpointSpec, Error, ErrorKind, Id, Node, Note, PortConfig, PublishMode, Result,
     Service, ServiceSpec,
 };
 
 use crate::state::stack_view::INGRESS_NETWORK;
-use crate::state::{Change, Object, View, name_some};
+use crate::state::{Change, Object, View, name_some, warnings};
 
 /// Checks an endpoint in isolation.
 pub(super) fn check(endpoint: &EndpointSpec) -> Result<()> {
@@ -39,7 +39,7 @@ pub(super) fn check(endpoint: &EndpointSpec) -> Result<()> {
 }
 
 /// Warnings about published ports that some nodes lack the privilege to open.
-pub fn closed_ports(view: &View, spec: &ServiceSpec) -> Vec<String> {
+pub fn closed_ports(view: &View, spec: &ServiceSpec) -> Vec<Note> {
     let published = spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
     let published = published.map(|port| port.published).filter(|port| *port != 0);
     // The kernel has one limit for all ports.
@@ -48,7 +48,7 @@ pub fn closed_ports(view: &View, spec: &ServiceSpec) -> Vec<String> {
         let is_closed = |node: &&Node| port < node.description.lowest_port;
         let nodes = view.nodes().filter(is_closed).map(|node| node.description.hostname.clone());
         let (nodes, remedy) = (name_some(nodes)?, open_port(lowest));
-        Some(format!("port {port} can't be opened on {nodes}: run `{remedy}` there"))
+        Some(warnings::closed_port(port, nodes, remedy))
     };
     published.filter_map(warning).collect()
 }

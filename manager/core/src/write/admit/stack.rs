@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
-    Compat, ConfigSpec, Error, Id, IdGen, Meta, NetworkSpec, OrderBy, Result, RouteSpec,
+    Compat, ConfigSpec, Error, Id, IdGen, Meta, NetworkSpec, Note, OrderBy, Result, RouteSpec,
     STACK_LABEL, SecretSpec, Service, ServiceSpec, Subject,
 };
 
@@ -17,7 +17,7 @@ use super::{config, migration, network, network_update, port, refuse_predefined,
 use crate::query::secrets::current_version;
 use crate::query::secrets::replaced_content::{self, kept};
 use crate::query::secrets::version::{self, Choice, Version};
-use crate::state::{Change, Key, View};
+use crate::state::{Change, Key, View, warnings};
 use crate::write::secret_rotation::of_deploy;
 
 /// A stack's desired state. All names are full names, `stack_web`.
@@ -432,15 +432,10 @@ pub(super) fn failed(act: &str, kind: &str, name: &str, error: Error) -> Error {
 
 impl StackRequest {
     /// A warning for each secret whose content the deploy does not use.
-    pub(crate) fn replaced_content_warnings(&self, view: &View) -> Vec<String> {
+    pub(crate) fn replaced_content_warnings(&self, view: &View) -> Vec<Note> {
         let warning = |spec: &SecretSpec| {
             let (name, kept) = (&spec.name, kept(view, &self.stack, spec).filter(|it| !it.same)?);
-            Some(format!(
-                "secret {name} stays at {}, because a rotation has replaced the content in its \
-                 file; update the file, or return to that content with `skep secret rotate {name} \
-                 FILE`",
-                kept.name
-            ))
+            Some(warnings::rotated_content(name, &kept.name))
         };
         self.secrets
             .iter()

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{App, AppVariable, EventSource, FileTarget, ServiceSpec, excerpt};
+use skep_api::{App, AppVariable, EventSource, FileTarget, Note, ServiceSpec, excerpt};
 
 use crate::query::live::retention::applied;
-use crate::state::{Change, Object, ServiceTriggers, View};
+use crate::state::{Change, Object, ServiceTriggers, View, warnings};
 
 /// How much of a topic or an address is compared. An image chooses their size.
 const COMPARED_BYTES_MAX: usize = 4096;
@@ -33,7 +33,7 @@ pub fn subscription_warnings(
     view: &View,
     changes: &[Change],
     apps: &BTreeMap<String, App>,
-) -> Vec<String> {
+) -> Vec<Note> {
     let updates = subscriber_updates(view, changes);
     if updates.is_empty() {
         return Vec::new();
@@ -51,11 +51,7 @@ pub fn subscription_warnings(
             }
             None => "may end MQTT sessions (an image could not be inspected)".to_owned(),
         };
-        Some(format!(
-            "service {}: this change {effect}, so their queued messages are not handled; the \
-             broker keeps them for up to 24 hours, for a rollback",
-            old.name
-        ))
+        Some(warnings::ended_sessions(&old.name, effect))
     };
     updates.into_iter().filter_map(warning).collect()
 }

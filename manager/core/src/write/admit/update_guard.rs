@@ -1,14 +1,14 @@
 //! Admission for update windows and locks. [`crate::query::targets::guard`] describes their effect.
 
 use skep_api::{
-    Compat, Error, ErrorKind, Id, Mode, Node, NodeState, ReadinessReport, Result, ServiceSpec,
-    Slot, Task, UpdateGuard, UpdateWindow,
+    Compat, Error, ErrorKind, Id, Mode, Node, NodeState, Note, ReadinessReport, Result,
+    ServiceSpec, Slot, Task, UpdateGuard, UpdateWindow,
 };
 
 use super::pin::{PinOutcome, services_of};
 use crate::query::targets::guard;
 use crate::query::updates::replaces_tasks;
-use crate::state::{Change, Readiness, UpdateOverride, View, not_found};
+use crate::state::{Change, Readiness, UpdateOverride, View, not_found, warnings};
 use crate::write::upgrade;
 
 pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
@@ -34,17 +34,14 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
 
 /// A notice for each update in `changes` that has to wait for windows. Clients that do not follow a
 /// roll-out, or follow it by Docker's rules, would otherwise take it for complete.
-pub(crate) fn window_notices(view: &View, changes: &[Change]) -> Vec<String> {
+pub(crate) fn window_notices(view: &View, changes: &[Change]) -> Vec<Note> {
     let notices = changes.iter().filter_map(Change::written_service).filter_map(|next| {
         let (name, window) = (&next.spec.name, next.spec.labels.get(UpdateWindow::LABEL)?);
         let is_outdated =
             |it: &Task| view.spec_of(it).is_some_and(|it| replaces_tasks(it, &next.spec));
-        view.tasks_of(next.id).any(|it| it.is_active() && is_outdated(it)).then(|| {
-            format!(
-                "service {name}: each node keeps its version until the update window ({window}); \
-                 `skep node targets` lists those that wait"
-            )
-        })
+        view.tasks_of(next.id)
+            .any(|it| it.is_active() && is_outdated(it))
+            .then(|| warnings::update_window(name, window))
     });
     notices.collect()
 }

@@ -8,16 +8,16 @@
 //! | the managers' join token | replaced unless that has it | replaced | replaced |
 //! | the workers' join token | replaced unless that has it | replaced | kept |
 //! | an access credential or a named token | removed unless that has it | removed | kept |
-//! | a worker | removed unless that has it | kept | kept |
+//! | a worker | removed unless that has it | waits for approval | kept |
 //!
-//! The workers hold the data that the recovered swarm needs.
+//! A doubtful worker is not removed, because the workers hold the data that the recovered swarm needs.
 
 use std::collections::BTreeSet;
 
 use skep_api::{ClusterSpec, Digest, Id, SecretBytes, Time, Upstream};
 
 use crate::state::{Change, Invitation, Key, Loan, NamedToken, Object, View};
-use crate::write::enrolment::remove_token;
+use crate::write::enrolment::{await_approval, remove_token};
 
 /// Identifies everything that gives access to the swarm. Backups store the result.
 pub fn credentials(view: &View) -> BTreeSet<Digest> {
@@ -74,6 +74,8 @@ pub fn revoke_again(
         changes.extend(view.remove_volume_pages(node.id));
         authority.removed.insert(node.id, refused_until(view));
     }
+    let workers = view.nodes().filter(|node| node.seat.is_none() && newest.is_none() && !keeps);
+    changes.extend(workers.map(|node| await_approval(view, node)));
     if is_withheld(Digest::of(before.worker_secret.expose())) {
         authority.worker_secret = worker_secret;
     }
@@ -204,6 +206,21 @@ mod tests {
         let view = restore(&mut swarm(), None, false);
         assert_eq!(names(&view).map(|names| names.len()), [2, 0, 0, 2]);
         assert_eq!(view.authority().unwrap().worker_secret, secret(201));
+    }
+
+    #[test]
+    fn without_the_newest_state_a_worker_waits_for_approval() {
+        use crate::write::enrolment::{approve_join, expect_approved, reject_join};
+        let mut swarm = swarm();
+        let view = restore(&mut swarm, None, false);
+        let [kept, leaked] = ["kept", "leaked"].map(|name| view.find_node(name).unwrap().id);
+        swarm.run("run\nwait 30\nrun");
+        assert!([kept, leaked].iter().all(|id| expect_approved(&swarm.view(), *id).is_err()));
+        swarm.apply(approve_join(&swarm.view(), "kept", swarm.now).unwrap());
+        swarm.apply(reject_join(&swarm.view(), "leaked").unwrap());
+        assert_eq!(expect_approved(&swarm.view(), kept), Ok(()));
+        assert!(swarm.view().authority().unwrap().removed.contains_key(&leaked));
+        assert_eq!(expect_approved(&restore(&mut self::swarm(), None, true), kept), Ok(()));
     }
 
     #[test]

@@ -10,13 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_api::{
-    BackupPlan, CollectMap, Error, ErrorKind, Id, Quota, Result, Secret, ServiceSpec, Time,
+    BackupPlan, CollectMap, Error, ErrorKind, Id, Note, Quota, Result, Secret, ServiceSpec, Time,
     excerpt, format_duration,
 };
 
 use super::rebuild::is_holding;
 use crate::state::labels::mounted_volume;
-use crate::state::{BackupSettings, Change, Key, Object, View};
+use crate::state::{BackupSettings, Change, Key, Object, View, warnings};
 
 /// Changes wait in memory for their upload, so a longer period would rarely be reached.
 const UPLOAD_PERIOD_SECS_MAX: u64 = 3600;
@@ -196,16 +196,10 @@ pub(crate) fn admit(view: &View, changes: &[Change]) -> Result<()> {
 }
 
 /// The warning for a service that chooses volumes while backups are disabled.
-pub fn warnings(view: &View, spec: &ServiceSpec) -> Option<String> {
+pub fn warnings(view: &View, spec: &ServiceSpec) -> Option<Note> {
     let is_ignored =
         BackupSettings::of(view).is_none() && !spec.options().backup_volumes.is_empty();
-    is_ignored.then(|| {
-        format!(
-            "the volumes of service {} are not backed up until an administrator runs `skep backup \
-             enable`",
-            spec.name
-        )
-    })
+    is_ignored.then(|| warnings::backups_disabled(&spec.name))
 }
 
 /// What nodes are told.

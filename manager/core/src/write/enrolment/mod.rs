@@ -9,7 +9,8 @@ mod tests;
 mod token;
 mod unfinished;
 
-pub use self::approval::{approve_join, reject_join};
+pub(crate) use self::approval::await_approval;
+pub use self::approval::{approve_join, expect_approved, reject_join};
 pub use self::join::{JoinRequest, request_join};
 pub use self::token::{TokenState, create_token, remove_token, usable_tokens};
 pub use self::unfinished::resume_join;

@@ -27,8 +27,11 @@ pub fn resume_join(view: &View, node: Id<Node>) -> Vec<Change> {
 
 pub(crate) fn reconcile(view: &View, now: Time) -> Vec<Change> {
     let mut changes = Vec::new();
-    for (id, join) in Join::all(view).filter(|(_, join)| join.state.is_certified()) {
+    for (id, join) in
+        Join::all(view).filter(|it| it.1.state.is_certified() || it.1.follows_restore())
+    {
         match view.node(id) {
+            Some(_) if join.follows_restore() => {}
             None if join.state == JoinState::Interrupted => {}
             Some(node) if !has_connected(node) => {
                 if deadline(view, id).is_some_and(|at| at <= now) {
@@ -47,7 +50,8 @@ pub(crate) fn reconcile(view: &View, now: Time) -> Vec<Change> {
 }
 
 pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
-    let connecting = Join::all(view).filter(|(id, _)| view.node(*id).is_some());
+    let connecting =
+        Join::all(view).filter(|(id, join)| view.node(*id).is_some() && !join.follows_restore());
     let next = connecting.filter_map(|(id, _)| deadline(view, id)).min();
     next.map(|at| (at, "a join counts as interrupted"))
 }

@@ -114,12 +114,34 @@ impl View {
     }
 }
 
-/// Admits the expiry of a stack: a duration, a time or `never`. The change must follow those of
-/// the deploy.
-pub fn admit_stack_expiry(
+/// What a deploy says about its stack's expiry. A value is a duration, a time or `never`.
+#[derive(Debug, Clone, Copy)]
+pub enum Expiry<'a> {
+    /// It stays as it is.
+    Unchanged,
+    /// The file's value. Without one, the stack loses an expiry that a file gave it.
+    OfFile(Option<&'a str>),
+    /// A value that outlasts later deploys without one.
+    Lasting(&'a str),
+}
+
+impl Expiry<'_> {
+    /// The change must follow those of the deploy.
+    pub fn admit(self, view: &View, stack: &str, now: Time) -> Result<Option<Change>> {
+        let lasts = view.get::<StackExpiry>(stack).is_some_and(|it| it.lasts);
+        match self {
+            Self::Unchanged => Ok(None),
+            Self::OfFile(None) if lasts => Ok(None),
+            Self::OfFile(value) => put_expiry(view, stack, (value.unwrap_or("never"), false), now),
+            Self::Lasting(value) => put_expiry(view, stack, (value, true), now),
+        }
+    }
+}
+
+fn put_expiry(
     view: &View,
     stack: &str,
-    expires: &str,
+    (expires, lasts): (&str, bool),
     now: Time,
 ) -> Result<Option<Change>> {
     let date = view.date(now);
@@ -130,6 +152,6 @@ pub fn admit_stack_expiry(
         return Err(Error::invalid(format!("expires: `{expires}` is not in the future"))
             .hint("use `skep stack rm` to remove a stack now"));
     }
-    let stored = StackExpiry { expires_at_ns: at.as_nanos(), set_at_ns: now.as_nanos() };
+    let stored = StackExpiry { expires_at_ns: at.as_nanos(), set_at_ns: now.as_nanos(), lasts };
     Ok(Some(view.put_record(stack, stack, &stored)))
 }

@@ -13,15 +13,15 @@
 use std::collections::BTreeMap;
 
 use skep_api::{
-    Availability, Digest, Error, ErrorKind, IdGen, Node, Result, Tenant, TenantDefaults, Time,
-    excerpt, map_of,
+    Availability, Digest, Error, ErrorKind, IdGen, Node, Note, Result, Tenant, TenantDefaults,
+    Time, excerpt, map_of,
 };
 
 use super::loan::{ending, visitors_of};
 use super::{DELETE_AFTER, count_visitors};
 use crate::query::tenancy::allowed::allows_node;
 use crate::state::{
-    Change, Invitation, Key, Loan, Starter, TenantTemplate, View, name_some, refused,
+    Change, Invitation, Key, Loan, Starter, TenantTemplate, View, name_some, refused, warnings,
 };
 use crate::write::tenancy::lifecycle::{
     TEMPLATE, TENANTS_MAX, check_name_is_free, check_shared_settings, check_spelling, expiry,
@@ -187,45 +187,33 @@ impl Invitation {
     }
 
     /// What its creator should know. `tenant` is one that it would create.
-    pub fn warnings(&self, view: &View, tenant: &Tenant) -> Vec<String> {
+    pub fn warnings(&self, view: &View, tenant: &Tenant) -> Vec<Note> {
         let mut warnings = Vec::new();
         let is_used = |node: &&Node| {
             node.spec.availability == Availability::Active && allows_node(tenant, node)
         };
         let managers = view.nodes().filter(is_used).filter(|node| node.seat.is_some());
         if let Some(names) = name_some(managers.map(|node| node.description.hostname.clone())) {
-            warnings.push(format!(
-                "visitors' tasks can run on a manager ({names}), which holds the swarm's keys and \
-                 secrets; keep them on workers with `--set constraints=node.role==worker`"
-            ));
+            warnings.push(warnings::visitors_on_managers(names));
         }
         if !view.nodes().any(|node| is_used(&node)) {
-            warnings.push("no active node may run the visitors' tasks, so they will wait".into());
+            warnings.push(warnings::no_node_for_visitors());
         }
         if view.swarm_settings().tenant_domain.is_empty() {
-            warnings.push(
-                "visitors get no host name and no HTTPS; run `skep swarm update --tenant-domain \
-                 DOMAIN`"
-                    .to_owned(),
-            );
+            warnings.push(warnings::no_tenant_domain());
         }
         let acme = &view.swarm_settings().acme;
         if !acme.directory.is_empty() && acme.dns.is_empty() {
-            warnings.push(
-                "each visitor's host needs a certificate of its own, and public CAs limit those; \
-                 get a wildcard with `skep swarm update --acme-dns`"
-                    .to_owned(),
-            );
+            warnings.push(warnings::no_wildcard());
         }
         warnings.extend(self.room_warning(view));
         warnings
     }
 
     /// Warns if it has more uses left than the swarm can have further tenants.
-    pub(super) fn room_warning(&self, view: &View) -> Option<String> {
+    pub(super) fn room_warning(&self, view: &View) -> Option<Note> {
         let room = TENANTS_MAX.saturating_sub(view.tenants().count());
-        (self.uses.saturating_sub(self.used) as usize > room)
-            .then(|| format!("the swarm has room for {room} more tenants at a time"))
+        (self.uses.saturating_sub(self.used) as usize > room).then(|| warnings::tenants_left(room))
     }
 }
 

@@ -17,12 +17,12 @@ mod tests;
 use std::collections::BTreeMap;
 
 use skep_api::{
-    CollectMap, Error, Id, Node, OrderBy, RequestBudget, Result, Service, Task, Tenant, Time,
+    CollectMap, Error, Id, Node, Note, OrderBy, RequestBudget, Result, Service, Task, Tenant, Time,
     Upstream,
 };
 
 use super::{UpdateReport, count_visitors};
-use crate::state::{Change, Invitation, Loan, LoanUse, View, Visitor};
+use crate::state::{Change, Invitation, Loan, LoanUse, View, Visitor, warnings};
 
 /// The default budget of one visitor.
 const REQUESTS_DEFAULT: u64 = 100;
@@ -113,7 +113,7 @@ impl Loan {
     }
 
     /// Warns of each total that is less than the budgets of `uses` visitors.
-    pub(super) fn short_totals(&self, uses: u32) -> impl Iterator<Item = String> {
+    pub(super) fn short_totals(&self, uses: u32) -> impl Iterator<Item = Note> {
         self.budgets().filter_map(move |(name, budget)| short_total(name, budget, uses))
     }
 
@@ -246,26 +246,15 @@ fn differences(before: Option<&Upstream>, after: &Upstream, visitors: &str) -> V
 }
 
 /// Warns of a total that keeps visitors from their budgets. `used` is what is spent of it.
-fn budget_warnings(
-    before: Option<&Upstream>,
-    after: &Upstream,
-    used: u64,
-    uses: u32,
-) -> Vec<String> {
+fn budget_warnings(before: Option<&Upstream>, after: &Upstream, used: u64, uses: u32) -> Vec<Note> {
     let (name, budget) = (&after.name, after.budget.unwrap_or_default());
     let RequestBudget { each, total } = budget;
     let mut warnings = Vec::new();
     if used >= total {
-        warnings.push(format!(
-            "the total of {total} requests to upstream {name} is spent, so every visitor is \
-             refused; raise `total`"
-        ));
+        warnings.push(warnings::spent_total(total, name));
     }
     if each > total {
-        warnings.push(format!(
-            "a visitor's budget of {each} requests to upstream {name} is above the total of \
-             {total}, so one visitor can spend it all; raise `total`"
-        ));
+        warnings.push(warnings::budget_above_total(each, name, total));
     } else if before.and_then(|it| it.budget).is_some_and(|before| before.each < each) {
         warnings.extend(short_total(name, budget, uses));
     }
@@ -276,14 +265,9 @@ fn short_total(
     name: &str,
     RequestBudget { each, total }: RequestBudget,
     uses: u32,
-) -> Option<String> {
+) -> Option<Note> {
     let needed = each.saturating_mul(uses.into());
-    (total < needed).then(|| {
-        format!(
-            "the total of upstream {name} is {total} requests; {uses} visitors with {each} each \
-             would need {needed}"
-        )
-    })
+    (total < needed).then(|| warnings::short_total(name, total, uses, each, needed))
 }
 
 /// The tenants that the invitation `name` has created, with any of its links.

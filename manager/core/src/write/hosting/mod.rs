@@ -11,7 +11,7 @@ mod tests;
 mod update;
 mod visitor;
 
-pub use self::deletion::{Deletion, admit_stack_expiry};
+pub use self::deletion::{Deletion, Expiry};
 pub use self::invitation::{VISITOR_NAME_BYTES_MAX, VISITOR_NAME_RULE, check_visitor_name};
 pub use self::loan::balance::{ApiFormat, Balance};
 pub use self::shared_images::admit_share_image;

@@ -66,7 +66,8 @@ fn deploy(swarm: &mut Cluster, expires: Option<&str>) {
     let services = vec![service_spec("pr_web", &[])];
     let stack = StackRequest { stack: "pr".to_owned(), services, ..Default::default() };
     let (mut changes, _) = admit_stack(&view, stack, &mut swarm.ids).unwrap();
-    changes.extend(expires.and_then(|at| admit_stack_expiry(&view, "pr", at, swarm.now).unwrap()));
+    changes
+        .extend(expires.and_then(|at| Expiry::Lasting(at).admit(&view, "pr", swarm.now).unwrap()));
     admit_owner(&view, None, &mut changes).unwrap();
     swarm.apply(changes);
 }
@@ -92,6 +93,23 @@ fn deleted_after(swarm: &mut Cluster, seconds: i64) -> String {
         }
     }
     deleted.join(", ")
+}
+
+#[test]
+fn a_deploy_without_an_expiry_ends_that_of_a_file_and_keeps_that_of_a_flag() {
+    for (first, second, expires) in [
+        (Expiry::OfFile(Some("1h")), Expiry::OfFile(None), false),
+        (Expiry::OfFile(Some("1h")), Expiry::Unchanged, true),
+        (Expiry::Lasting("1h"), Expiry::OfFile(None), true),
+        (Expiry::Lasting("1h"), Expiry::OfFile(Some("never")), false),
+    ] {
+        let mut swarm = cluster("node n1");
+        deploy(&mut swarm, None);
+        for expiry in [first, second] {
+            swarm.apply(Vec::from_iter(expiry.admit(&swarm.view(), "pr", swarm.now).unwrap()));
+        }
+        assert_eq!(swarm.view().stack_expiry("pr").is_some(), expires, "{first:?} {second:?}");
+    }
 }
 
 #[test]

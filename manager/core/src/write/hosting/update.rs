@@ -10,12 +10,12 @@
 
 use std::time::Duration;
 
-use skep_api::{Digest, Error, IdGen, Result, Tenant, Time, excerpt, parse_long_duration};
+use skep_api::{Digest, Error, IdGen, Note, Result, Tenant, Time, excerpt, parse_long_duration};
 
 use super::count_visitors;
 use super::invitation::link_expiry;
 use super::loan::visitors_of;
-use crate::state::{Change, Invitation, Loan, View, Visitor};
+use crate::state::{Change, Invitation, Loan, View, Visitor, warnings};
 use crate::write::tenancy::lifecycle::expiry;
 use crate::write::tenancy::{TenantRequest, admit_put_tenants};
 
@@ -51,7 +51,7 @@ pub struct InvitationUpdate {
 pub struct UpdateReport {
     /// A sentence for each change; none if it changes nothing.
     pub effects: Vec<String>,
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Note>,
 }
 
 impl InvitationUpdate {
@@ -153,7 +153,7 @@ impl InvitationUpdate {
             } else {
                 "give it a later expiry"
             };
-            warnings.push(format!("the link admits no visitor, because it is {state}; {fix}"));
+            warnings.push(warnings::closed_link(state, fix));
         }
         Ok((changes, UpdateReport { effects, warnings }))
     }
@@ -195,12 +195,10 @@ fn differences(before: &Invitation, next: &Invitation) -> Vec<String> {
 }
 
 /// Warns of the visitors whose removed invitation had this name too.
-fn earlier_visitors(view: &View, name: &str) -> Option<String> {
+fn earlier_visitors(view: &View, name: &str) -> Option<Note> {
     let is_earlier = |it: &Visitor| it.invitation == name && it.is_invitation_removed(view);
     let count = view.all::<Visitor>().filter(|(_, it)| is_earlier(it)).count();
-    (count > 0).then(|| {
-        format!("this leaves out {} of an earlier invitation named {name}", count_visitors(count))
-    })
+    (count > 0).then(|| warnings::earlier_visitors(count_visitors(count), name))
 }
 
 fn timestamp(date: Time) -> jiff::Timestamp {

@@ -4,21 +4,28 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use skep_api::{
-    BLOBS_DIRECTORY, BackupPlan, ExternalServer, Mount, MountKind, Service, ServiceSpec, Task,
+    BLOBS_DIRECTORY, BackupPlan, ExternalServer, Mount, MountKind, Note, Service, ServiceSpec,
+    Task, Warnings,
 };
 
+use super::Occasion;
 use crate::query::mounts::{mounted_by, source_of};
 use crate::query::nodes::suits;
 use crate::query::updates::replaces_tasks;
 use crate::state::labels::volumes_of;
-use crate::state::{BackupSettings, NodeFaults, Pin, View, name_some};
+use crate::state::{BackupSettings, NodeFaults, Pin, View, name_some, warnings};
 use crate::write::admit::blobs;
 use crate::write::backup::chosen_volumes;
 
 /// The volumes and host paths that `next` no longer mounts at their targets. For a removed service,
 /// only the volumes count that no other service mounts.
-pub(super) fn mounts(after: &View, stored: &Service, next: Option<&Service>) -> Vec<String> {
-    let mut lost = Vec::new();
+pub(super) fn mounts(
+    after: &View,
+    stored: &Service,
+    next: Option<&Service>,
+    occasion: Occasion<'_>,
+    lost: &mut Warnings,
+) {
     for mount in &stored.spec.task.component.mounts {
         let Some(source) = source(mount).filter(|_| blobs::mount(&stored.spec) != Some(mount))
         else {
@@ -27,21 +34,32 @@ pub(super) fn mounts(after: &View, stored: &Service, next: Option<&Service>) -> 
         let target = &mount.target;
         let Some(next) = next else {
             let is_left = is_abandoned(after, stored, mount);
-            lost.extend(is_left.then(|| format!("leaves {source} unused; its files stay")));
+            lost.notes.extend(is_left.then(|| warnings::unused_volume(source)));
             continue;
         };
         let mut kept = next.spec.task.component.mounts.iter();
-        let new = kept.find(|it| Path::new(&it.target) == Path::new(target)).and_then(self::source);
-        if new.as_ref() != Some(&source) {
-            lost.push(match new {
-                Some(new) => {
-                    format!("mounts {new} instead of {source} at {target}; no file is copied")
-                }
-                None => format!("removes the mount of {source} at {target}; its files stay"),
-            });
+        let new = kept.find(|it| Path::new(&it.target) == Path::new(target));
+        let may_have_moved =
+            occasion.is_interpolated() && new.is_some_and(|it| is_moved(mount, it));
+        match new.and_then(self::source) {
+            Some(new) if new == source => {}
+            Some(new) if may_have_moved => {
+                lost.dangers.push(warnings::moved_bind(&stored.spec.name, new, source, target));
+            }
+            Some(new) => lost.notes.push(warnings::replaced_mount(new, source, target)),
+            None => lost.notes.push(warnings::removed_mount(source, target)),
         }
     }
-    lost
+}
+
+/// Whether a writable bind mount has the same name in another directory, as `./data` has when the
+/// client runs in another checkout.
+fn is_moved(old: &Mount, new: &Mount) -> bool {
+    let name = |mount: &Mount| match &mount.kind {
+        MountKind::Bind { source } => Path::new(source).file_name().map(ToOwned::to_owned),
+        _ => None,
+    };
+    !old.read_only && name(old).is_some() && name(old) == name(new)
 }
 
 fn source(mount: &Mount) -> Option<String> {
@@ -71,14 +89,15 @@ pub(super) fn blobs(
     stored: &Service,
     next: Option<&Service>,
     added: &[&Service],
-) -> Option<String> {
-    let old = blobs::place(&stored.spec)?;
+    lost: &mut Warnings,
+) {
+    let Some(old) = blobs::place(&stored.spec) else { return };
     if let Some(next) = next {
-        return match blobs::place(&next.spec) {
+        return lost.notes.extend(match blobs::place(&next.spec) {
             Some(new) if new == old => None,
-            Some(new) => Some(format!("keeps its blobs in {new}; those in {old} are not copied")),
-            None => Some(format!("leaves its blobs in {old} unused")),
-        };
+            Some(new) => Some(warnings::replaced_blobs(new, old)),
+            None => Some(warnings::unused_blobs(old)),
+        });
     }
     let places =
         added.iter().filter_map(|it| Some((it.spec.name.clone(), blobs::place(&it.spec)?)));
@@ -87,16 +106,17 @@ pub(super) fn blobs(
         Some(_) => format!("mount that at {BLOBS_DIRECTORY}"),
         None => "name that bucket in the option `blobs`".to_owned(),
     };
-    heirs.is_empty().then(|| match name_some(others.into_iter().map(|it| it.0)) {
-        Some(new) => format!(
-            "leaves its blobs in {old}, and starts {new} without them; after a rename, {fix}"
-        ),
-        None => format!("leaves its blobs in {old} unused"),
-    })
+    match name_some(others.into_iter().map(|it| it.0)) {
+        _ if !heirs.is_empty() => {}
+        Some(new) => {
+            lost.dangers.push(warnings::blobs_of_old_name(&stored.spec.name, old, new, fix))
+        }
+        None => lost.notes.push(warnings::unused_blobs(old)),
+    }
 }
 
 /// The volumes of a service that opt out of backups from now on.
-pub(super) fn backups(before: &View, after: &View, stored: &Service) -> Vec<String> {
+pub(super) fn backups(before: &View, after: &View, stored: &Service) -> Vec<Note> {
     let opts_out = |mount: &Mount| matches!(&mount.kind, MountKind::Volume { labels, .. } if BackupPlan::is_wanted_by(labels) == Some(false));
     // Comparing the backups reads every service for every node.
     let inputs = |spec: &ServiceSpec| {
@@ -114,12 +134,12 @@ pub(super) fn backups(before: &View, after: &View, stored: &Service) -> Vec<Stri
             old.into_iter().map(|it| it.name).filter(|it| new.iter().all(|own| own.name != *it));
         lost.extend(ended.filter(|name| source_of(before, &stored.spec, name).is_some()));
     }
-    lost.iter().map(|name| format!("ends the backups of volume {name}")).collect()
+    lost.iter().map(|name| warnings::ended_backups(name)).collect()
 }
 
 /// The addresses of external servers that `new` no longer uses, as after a failover that only
 /// `service update` knows of.
-pub(super) fn servers(old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
+pub(super) fn servers(old: &ServiceSpec, new: &ServiceSpec) -> Option<Note> {
     let [old, new] = [old, new].map(|spec| {
         let bound = ExternalServer::of(spec).into_iter().flat_map(|it| it.addresses);
         let stores = spec.options().stores.values().filter_map(|it| it.redis.as_ref());
@@ -128,8 +148,8 @@ pub(super) fn servers(old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
     });
     let lost = name_some(old.difference(&new).cloned())?;
     Some(match name_some(new.difference(&old).cloned()) {
-        Some(new) => format!("replaces {lost} with {new} as the address of its external server"),
-        None => format!("stops using the external server at {lost}"),
+        Some(new) => warnings::replaced_server(lost, new),
+        None => warnings::removed_server(lost),
     })
 }
 
@@ -145,7 +165,7 @@ pub(super) fn ends(view: &View, task: &Task, next: Option<&Service>) -> bool {
 
 /// The tasks that end although their nodes report files in their writable layers. `next` is `None`
 /// if all end.
-pub(super) fn layers(view: &View, stored: &Service, next: Option<&Service>) -> Option<String> {
+pub(super) fn layers(view: &View, stored: &Service, next: Option<&Service>) -> Option<Note> {
     let has_written = |task: &Task| {
         let faults = task.node.and_then(|node| view.get::<NodeFaults>(&node.to_string()));
         faults.is_some_and(|it| it.written_layers.contains(&task.id))
@@ -157,8 +177,5 @@ pub(super) fn layers(view: &View, stored: &Service, next: Option<&Service>) -> O
     let (verb, tasks) =
         if ending.is_empty() && shrinks { ("may delete", others) } else { ("deletes", ending) };
     let tasks = name_some(tasks.iter().map(|task| task.short_name(&stored.spec.name)))?;
-    Some(format!(
-        "{verb} the files that {tasks} wrote outside its volumes (the writable layer); to keep such \
-         files, mount a volume there"
-    ))
+    Some(warnings::deleted_layers(verb, tasks))
 }

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{Node, PortConfig, PublishMode, Service, Task};
+use skep_api::{Node, Note, PortConfig, PublishMode, Service, Task};
 
 use super::data::ends;
 use crate::query::held;
 use crate::state::routes::merge::key;
-use crate::state::{Key, View, name_some};
+use crate::state::{Key, View, name_some, warnings};
 
 /// The services of a request, and its caller.
 pub(super) struct Outcome<'a> {
@@ -22,7 +22,7 @@ pub(super) struct Outcome<'a> {
 }
 
 /// One line for each group of held nodes that lose the same ways to `stored`.
-pub(super) fn cut_off(view: &View, stored: &Service, outcome: &Outcome<'_>) -> Vec<String> {
+pub(super) fn cut_off(view: &View, stored: &Service, outcome: &Outcome<'_>) -> Vec<Note> {
     let next = outcome.after.service(stored.id).filter(|_| !outcome.ends_tasks);
     let mut groups = BTreeMap::<String, Vec<String>>::new();
     for node in view.nodes().filter(|node| node.is_held()) {
@@ -42,10 +42,7 @@ pub(super) fn cut_off(view: &View, stored: &Service, outcome: &Outcome<'_>) -> V
     let line = |(ways, hosts): (String, Vec<String>)| {
         let (noun, pronoun) = if hosts.len() == 1 { ("node", "it") } else { ("nodes", "them") };
         let hosts = name_some(hosts.into_iter())?;
-        Some(format!(
-            "breaks {ways} on the held {noun} {hosts}, which cannot reach new tasks; upgrade \
-             {pronoun} first"
-        ))
+        Some(warnings::cut_off_nodes(ways, noun, hosts, pronoun))
     };
     groups.into_iter().filter_map(line).collect()
 }

@@ -20,15 +20,18 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use skep_api::{ComponentSpec, ComposedPart, PartRole, Reference, RouteSpec, RouteTls, Service};
+use skep_api::{
+    ComponentSpec, ComposedPart, Note, PartRole, Reference, RouteSpec, RouteTls, Service, Warnings,
+};
 
 use crate::query::live::retention::applied;
 use crate::query::secrets::version::are_versions;
 use crate::query::updates::{is_rolling_back, replaces_tasks};
 use crate::state::routes::merge::{RouteTable, key};
-use crate::state::{Change, Key, Object, Rollout, View};
-use crate::write::admit::StackRequest;
+use crate::state::{Change, Key, Object, Rollout, View, warnings};
+use crate::write::admit::dangers::version_of;
 use crate::write::admit::rollout::note_rollouts;
+use crate::write::admit::{StackRequest, blobs};
 use crate::write::editing::replacement_warning;
 use crate::write::routes::drops_shared_login;
 use crate::write::routes::passwords::secret_name;
@@ -42,15 +45,24 @@ const SECRET_NAMES: [&str; 6] = ["SPIN_VARIABLE_", "PASS", "SECRET", "TOKEN", "K
 pub(crate) enum Occasion<'a> {
     /// An update of one service, or any rollback.
     Update,
+    /// An update of one service from a stack file, by Docker's client.
+    FileUpdate,
     Deploy(&'a StackRequest),
     /// It ends every task, so none remains for which a protection would stay.
     Restore,
 }
 
+impl Occasion<'_> {
+    /// Whether the client's shell and directory have filled in parts of the specs.
+    fn is_interpolated(self) -> bool {
+        matches!(self, Self::FileUpdate | Self::Deploy(_))
+    }
+}
+
 /// A warning for each password, address list, secret value, mount and so on that `changes` take from
 /// a service.
 pub fn removal_warnings(view: &View, changes: &[Change]) -> Vec<String> {
-    losses(view, changes, Occasion::Update, None)
+    Note::texts(losses(view, changes, Occasion::Update, None).into_notes())
 }
 
 /// Applies the module's table to the whole swarm's `view`. Each line names its service. `scope` is
@@ -60,7 +72,7 @@ pub(crate) fn losses(
     changes: &[Change],
     occasion: Occasion<'_>,
     scope: Option<&str>,
-) -> Vec<String> {
+) -> Warnings {
     let service_of = |change: &Change| match change {
         Change::Create(Object::Service(it)) | Change::Update(Object::Service(it)) => Some(it.id),
         Change::Remove(Key::Service(id)) => Some(*id),
@@ -77,72 +89,68 @@ pub(crate) fn losses(
     added.retain(|it| view.service_named(&it.spec.name).is_none());
     let ends_tasks = matches!(occasion, Occasion::Restore);
     let outcome = held_nodes::Outcome { after: &after, written: &present, ends_tasks, scope };
-    let (mut warnings, mut seen) = (Vec::new(), BTreeSet::new());
+    let (mut notes, mut dangers, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
     for stored in written.iter().filter(|id| seen.insert(**id)).filter_map(|id| view.service(*id)) {
-        let mut lost = protections(view, &after, stored, &declared, occasion);
-        lost.extend(of_service((view, &after), stored, &added, occasion));
-        lost.extend(held_nodes::cut_off(view, stored, &outcome));
-        warnings.extend(lost.iter().map(|what| line(stored, what)));
+        let own = protections(view, &after, stored, &declared, occasion);
+        let mut lost = Warnings { notes: own, dangers: Vec::new() };
+        of_service((view, &after), stored, &added, occasion, &mut lost);
+        lost.notes.extend(held_nodes::cut_off(view, stored, &outcome));
+        notes.extend(lost.notes.iter().map(|what| warnings::loss(&stored.spec.name, what)));
+        dangers.extend(lost.dangers.into_iter().map(|it| it.at(version_of(stored))));
         // A rollback's history has that code.
         let next = after.service(stored.id).filter(|next| !is_rolling_back(next));
-        warnings
+        notes
             .extend(next.and_then(|it| replacement_warning(stored, &it.spec.task.component.image)));
         for route in after.declared_routes(stored.id) {
             for (owner, other) in after.declared_routes_at(&route.host) {
                 if drops_shared_login(view.declared_routes(stored.id), route, other) {
-                    warnings.push(format!(
-                        "service {} shares route {route} and still asks for its password; remove \
-                         it there too",
-                        owner.spec.name
-                    ));
+                    notes.push(warnings::shared_password(&owner.spec.name, route));
                 }
             }
         }
     }
     // Without `--prune`, a renamed service stays under its old name too.
     if let Occasion::Deploy(request) = occasion
-        && added.iter().any(|it| crate::write::admit::blobs::place(&it.spec).is_some())
+        && added.iter().any(|it| blobs::place(&it.spec).is_some())
     {
         let is_left_out =
             |it: &&Service| request.services.iter().all(|spec| spec.name != it.spec.name);
         let left = after.stack_services(&request.stack).filter(is_left_out);
-        warnings.extend(left.filter_map(|it| Some(line(it, &data::blobs(it, None, &added)?))));
+        for stored in left {
+            let mut lost = Warnings::default();
+            data::blobs(stored, None, &added, &mut lost);
+            notes.extend(lost.notes.iter().map(|what| warnings::loss(&stored.spec.name, what)));
+            dangers.extend(lost.dangers.into_iter().map(|it| it.at(version_of(stored))));
+        }
     }
-    warnings
+    Warnings { notes, dangers }
 }
 
-fn line(service: &Service, what: &str) -> String {
-    format!("service {}: this change {what}", service.spec.name)
-}
-
-/// The losses of one service, except those of its routes.
+/// Adds the losses of one service, except those of its routes.
 fn of_service(
     (view, after): (&View, &View),
     stored: &Service,
     added: &[&Service],
     occasion: Occasion<'_>,
-) -> Vec<String> {
+    lost: &mut Warnings,
+) {
     // Another kind of mode needs a new service of the same name.
     let (same, next) = (after.service(stored.id), after.service_named(&stored.spec.name));
-    let mut lost = Vec::new();
     if let Some(next) = next {
-        lost.extend(values(&stored.spec.task.component, &next.spec.task.component));
-        lost.extend(restored_secrets(view, stored, next));
-        lost.extend(middleware(stored, next));
-        lost.extend(data::servers(&stored.spec, &next.spec));
+        values(stored, &next.spec.task.component, occasion, lost);
+        lost.notes.extend(restored_secrets(view, stored, next));
+        lost.notes.extend(middleware(stored, next));
+        lost.notes.extend(data::servers(&stored.spec, &next.spec));
+        lost.dangers.extend(blobs::revealed_credentials(&stored.spec, &next.spec));
     }
     if same.is_none() && crate::query::targets::pin::all(view).any(|pin| pin.service == stored.id) {
-        lost.push("removes it from pinned nodes too, and ends those pins".to_owned());
+        lost.notes.push(warnings::ended_pins());
     }
-    lost.extend(data::mounts(after, stored, next));
-    lost.extend(data::blobs(stored, next, added));
-    lost.extend(data::backups(view, after, stored));
-    lost.extend(data::layers(
-        view,
-        stored,
-        same.filter(|_| !matches!(occasion, Occasion::Restore)),
-    ));
-    lost
+    data::mounts(after, stored, next, occasion, lost);
+    data::blobs(stored, next, added, lost);
+    lost.notes.extend(data::backups(view, after, stored));
+    let next = same.filter(|_| !matches!(occasion, Occasion::Restore));
+    lost.notes.extend(data::layers(view, stored, next));
 }
 
 fn protections(
@@ -151,7 +159,7 @@ fn protections(
     stored: &Service,
     declared: &RouteTable<'_>,
     occasion: Occasion<'_>,
-) -> Vec<String> {
+) -> Vec<Note> {
     let ends_tasks = matches!(occasion, Occasion::Restore);
     // `route maintenance off` is an update that changes nothing else.
     let is_switch = matches!(occasion, Occasion::Update)
@@ -172,22 +180,19 @@ fn protections(
         let lost_now = of_route(old, in_force.find(at));
         for loss in of_route(old, declared.find(at)) {
             let until = if ends_tasks || lost_now.contains(&loss) { "" } else { &until };
-            found.push(format!("{loss} of route {host}{path}{until}"));
+            found.push(warnings::route_loss(loss, host, path, until));
         }
         let is_opened = old.maintenance.is_some()
             && declared.find(at).is_some_and(|new| new.maintenance.is_none());
-        found.extend(
-            (is_opened && !is_switch)
-                .then(|| format!("ends the maintenance of route {host}{path}")),
-        );
+        found.extend((is_opened && !is_switch).then(|| warnings::ended_maintenance(host, path)));
     }
     found
 }
 
-fn of_route(old: &RouteSpec, new: Option<&RouteSpec>) -> Vec<String> {
+fn of_route(old: &RouteSpec, new: Option<&RouteSpec>) -> Vec<Note> {
     let password = secret_name(old).and_then(|old| match new.and_then(secret_name) {
-        None => Some(format!("removes the password (`basic_auth: {old}`)")),
-        Some(new) => (new != old).then(|| format!("replaces {old} with {new} as the `basic_auth`")),
+        None => Some(warnings::removed_password(old)),
+        Some(new) => (new != old).then(|| warnings::replaced_password(old, new)),
     });
     let addresses = old.allow_from.as_ref().and_then(|old| {
         let verb = match new.and_then(|new| new.allow_from.as_ref()) {
@@ -195,17 +200,17 @@ fn of_route(old: &RouteSpec, new: Option<&RouteSpec>) -> Vec<String> {
             Some(new) if new.intersection(old) == new.intersection(new) => return None,
             Some(_) => "adds to",
         };
-        Some(format!("{verb} the address list (`allow_from`)"))
+        Some(warnings::wider_address_list(verb))
     });
     let limit = new.filter(|new| old.rate_limit.is_some() && new.rate_limit.is_none());
-    let limit = limit.map(|_| "removes the `rate_limit`".to_owned());
+    let limit = limit.map(|_| warnings::removed_rate_limit());
     let tls = new.filter(|new| old.tls != RouteTls::Off && new.tls == RouteTls::Off);
-    let tls = tls.map(|_| "turns off the `tls`".to_owned());
+    let tls = tls.map(|_| warnings::removed_tls());
     [password, addresses, limit, tls].into_iter().flatten().collect()
 }
 
 /// Middleware often checks a login. Another tag of its image is not a removal.
-fn middleware(stored: &Service, next: &Service) -> Vec<String> {
+fn middleware(stored: &Service, next: &Service) -> Vec<Note> {
     let [old, new] = [stored, next].map(|service| {
         let parts = ComposedPart::declared(&service.spec);
         let chain = parts.iter().filter(|(role, _)| *role == PartRole::Middleware);
@@ -213,33 +218,29 @@ fn middleware(stored: &Service, next: &Service) -> Vec<String> {
     });
     let is_replaced = stored.spec.task.component.image != next.spec.task.component.image;
     let removed = old.difference(&new).filter(|_| is_replaced);
-    removed.map(|name| format!("removes the middleware {name}")).collect()
+    removed.map(|name| warnings::removed_middleware(name)).collect()
 }
 
 /// The undoing of a failed or aborted update takes back the secret values that it brought.
-fn restored_secrets(view: &View, stored: &Service, next: &Service) -> Vec<String> {
+fn restored_secrets(view: &View, stored: &Service, next: &Service) -> Vec<Note> {
     if !is_rolling_back(next) {
         return Vec::new();
     }
     let restored = stored.spec.task.component.secrets.iter().filter_map(|old| {
         let new = next.spec.task.component.secrets.iter().find(|it| it.target == old.target)?;
-        (new.id != old.id && are_versions(view, Key::Secret(old.id), Key::Secret(new.id))).then(|| {
-            format!(
-                "returns from secret {} to the earlier value in {}; if that has leaked, replace it \
-                 with `skep secret rotate`",
-                old.name, new.name
-            )
-        })
+        (new.id != old.id && are_versions(view, Key::Secret(old.id), Key::Secret(new.id)))
+            .then(|| warnings::earlier_secret(&old.name, &new.name))
     });
     restored.collect()
 }
 
 /// Secrets are compared by their files, so that a new version is not a removal.
-fn values(old: &ComponentSpec, new: &ComponentSpec) -> Vec<String> {
+fn values(stored: &Service, new: &ComponentSpec, occasion: Occasion<'_>, lost: &mut Warnings) {
     fn with_value(spec: &ComponentSpec) -> BTreeSet<&str> {
         let pairs = spec.env.iter().filter_map(|entry| entry.split_once('='));
         pairs.filter(|(_, value)| !value.is_empty()).map(|(name, _)| name).collect()
     }
+    let old = &stored.spec.task.component;
     let secrets = old.secrets.iter().filter(|old| {
         new.secrets.iter().all(|new| new.target.name != old.target.name && new.id != old.id)
     });
@@ -249,8 +250,11 @@ fn values(old: &ComponentSpec, new: &ComponentSpec) -> Vec<String> {
         listed.contains(name) || SECRET_NAMES.iter().any(|part| name.to_uppercase().contains(part))
     });
     let variables = variables.filter(|name| new.secrets.iter().all(|it| it.target.name != **name));
-    let secrets = secrets.map(|secret| format!("removes the secret {}", secret.name));
-    secrets
-        .chain(variables.map(|name| format!("removes the value of the variable {name}")))
-        .collect()
+    lost.notes.extend(secrets.map(|secret| warnings::removed_secret(&secret.name)));
+    for name in variables {
+        match occasion.is_interpolated() && listed.contains(name) {
+            true => lost.dangers.push(warnings::emptied_variable(&stored.spec.name, name)),
+            false => lost.notes.push(warnings::removed_value(name)),
+        }
+    }
 }

@@ -54,7 +54,7 @@ fn deployed(services: &[&str]) -> Cluster {
 fn listed(swarm: &mut Cluster, services: &[&str], prune: Prune) -> String {
     let (view, request) = (swarm.view(), request(services, prune));
     let (changes, _) = admit_stack(&view, request.clone(), &mut swarm.ids).unwrap();
-    let lines = losses(&view, &changes, Occasion::Deploy(&request), None);
+    let lines = losses(&view, &changes, Occasion::Deploy(&request), None).into_notes();
     lines.join("\n").replace("service s_web: this change ", "")
 }
 
@@ -97,6 +97,38 @@ fn a_deploy_lists_what_it_gives_up_and_an_ordinary_one_nothing() {
 }
 
 #[test]
+fn a_change_that_may_follow_from_the_clients_shell_or_directory_is_a_danger() {
+    let bind = |source: &str, read_only| {
+        let mut request = request(&["web"], Prune::Keep);
+        let (kind, target) = (MountKind::Bind { source: source.to_owned() }, "/data".to_owned());
+        request.services[0].task.component.mounts.push(skep_api::Mount { kind, target, read_only });
+        request
+    };
+    let service = |text| request(&[text], Prune::Remove);
+    for (before, after, is_danger) in [
+        (service("web env=URL=db"), service("web env=URL="), true),
+        (service("web env=URL=db"), service("web env=URL"), true),
+        (service("web env=TOKEN=a"), service("web"), false),
+        (bind("/a/data", false), bind("/b/data", false), true),
+        (bind("/a/data", true), bind("/b/data", true), false),
+        (bind("/a/data", false), bind("/a/other", false), false),
+        (service("web volume=blobs-own"), service("app volume=blobs-own"), true),
+    ] {
+        let mut swarm = cluster("node n1");
+        let admitted = admit_stack(&swarm.view(), before, &mut swarm.ids);
+        swarm.write(admitted.unwrap().0);
+        let (changes, _) = admit_stack(&swarm.view(), after.clone(), &mut swarm.ids).unwrap();
+        let Warnings { notes, dangers } =
+            losses(&swarm.view(), &changes, Occasion::Deploy(&after), None);
+        assert_eq!(
+            (dangers.len(), notes.len()),
+            if is_danger { (1, 0) } else { (0, 1) },
+            "{after:?}"
+        );
+    }
+}
+
+#[test]
 fn a_rollback_and_a_restore_list_what_the_earlier_version_lacks() {
     let route = |keys: &str| format!(r#"web label=skep.routes:[{{"host":"a.test"{keys}}}]"#);
     let server = |at: &str| format!("web image=external.invalid/redis label=skep.external:{at}");
@@ -115,7 +147,7 @@ fn a_rollback_and_a_restore_list_what_the_earlier_version_lacks() {
         let web = view.service_named("s_web").unwrap();
         let back = admit_update_service(&view, web.id, web.meta.version, ServiceWrite::Rollback);
         let plan = plan_removals(&view, request(&[earlier], Prune::Keep), &data, &mut swarm.ids);
-        for said in [losses(&view, &back.unwrap(), Occasion::Update, None), plan] {
+        for said in [removal_warnings(&view, &back.unwrap()), plan] {
             assert!(said.concat().contains(expected), "{present}: {said:?}");
         }
     }
@@ -131,7 +163,15 @@ fn a_volume_at_another_target_is_lost_at_the_old_one() {
             target.clone_into(&mut mount.target);
         }
         next.spec = spec.into();
-        data::mounts(&view, view.service(next.id).unwrap(), Some(&next))
+        let mut lost = Warnings::default();
+        data::mounts(
+            &view,
+            view.service(next.id).unwrap(),
+            Some(&next),
+            Occasion::Update,
+            &mut lost,
+        );
+        Note::texts(lost.notes)
     };
     assert_eq!(said(["/data/", "/more"]), [""; 0]);
     assert_eq!(
@@ -150,10 +190,7 @@ fn a_volume_at_another_target_is_lost_at_the_old_one() {
 #[test]
 fn a_renamed_service_starts_without_its_blobs_whether_or_not_the_old_one_stays() {
     let mut swarm = deployed(&["web volume=blobs-own"]);
-    let expected = format!(
-        "leaves its blobs in volume s_web-blobs, and starts s_app without them; after a rename, \
-         mount that at {BLOBS_DIRECTORY}"
-    );
+    let expected = "leaves its blobs in volume s_web-blobs, and starts s_app without them";
     for prune in [Prune::Remove, Prune::Keep] {
         assert_eq!(listed(&mut swarm, &["app volume=blobs-own"], prune), expected);
     }
@@ -187,7 +224,7 @@ fn only_a_task_that_has_written_and_will_end_loses_its_layer() {
     assert!(said.starts_with("may delete the files that s_web.2 wrote"), "{said}");
     let view = swarm.view();
     let unchanged = Change::Update(Object::Service(view.service(task.service).unwrap().clone()));
-    assert_eq!(losses(&view, &[unchanged], Occasion::Restore, None).len(), 1);
+    assert_eq!(losses(&view, &[unchanged], Occasion::Restore, None).notes.len(), 1);
 }
 
 /// `web` starts on `b`. The lines of `before` run until `a` is held, and those of `since` later.
@@ -213,7 +250,7 @@ fn broken(swarm: &Cluster, change: &str, scope: Option<&str>) -> String {
             update(ServiceWrite::Spec(Box::new(spec)))
         }
     };
-    let lines = losses(&view, &changes.unwrap(), Occasion::Update, scope).join("\n");
+    let lines = losses(&view, &changes.unwrap(), Occasion::Update, scope).notes.join("\n");
     lines.replace("service web: this change breaks ", "")
 }
 

@@ -1,13 +1,13 @@
 //! The user-visible status of the group and its stores.
 
-use skep_api::{Error, ErrorKind, Id, Node, NodeCondition, Result, StoreRecord};
+use skep_api::{Error, ErrorKind, Id, Node, NodeCondition, Note, Result, StoreRecord};
 use skep_data_core::copies::is_needed;
 
 use super::admission::{excluded, exclusion};
 use super::conversion::{declared, is_wanted, obstacle};
 use super::{MEMBERS_MIN, group, has_replicated_stores, host_name, members};
 use crate::query::moves::is_connected;
-use crate::state::View;
+use crate::state::{View, warnings};
 use crate::write::stores::StoreName;
 
 /// Why the group cannot serve its stores, as far as managers know.
@@ -79,16 +79,10 @@ pub fn copies(view: &View) -> Vec<(Id<Node>, &'static str)> {
 }
 
 /// The warning that the replicated stores have no majority without `node`.
-pub(crate) fn leaving_warning(view: &View, node: Id<Node>) -> Option<String> {
+pub(crate) fn leaving_warning(view: &View, node: Id<Node>) -> Option<Note> {
     let leader = group(view)?.leader.as_ref()?;
     (is_needed(leader, node, &|other| is_connected(view, other)) && has_replicated_stores(view))
-        .then(|| {
-            format!(
-                "the replicated stores have no majority without node {}; add other nodes first, or \
-             run `skep store recover` afterwards if one of their nodes is left",
-                host_name(view, node)
-            )
-        })
+        .then(|| warnings::sole_majority(host_name(view, node)))
 }
 
 /// How the store's protection differs from what its services ask for.

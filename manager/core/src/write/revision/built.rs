@@ -6,10 +6,10 @@
 //! | another stack | the image that this stack runs under the tag, with a warning |
 //! | ... and this stack runs none | that image, with a warning |
 
-use skep_api::{Digest, Image, ServiceSpec};
+use skep_api::{Digest, Image, Note, ServiceSpec};
 
 use super::members;
-use crate::state::{BuiltImage, Change, View};
+use crate::state::{BuiltImage, Change, View, warnings};
 use crate::write::tenant_data::{pinned_digest, tagged};
 
 /// Records that `name` was loaded as `digest` for `stack`, or for every stack if that is empty.
@@ -46,11 +46,12 @@ pub fn keep_own_build(
     scope: Option<&str>,
     stack: &str,
     spec: &mut ServiceSpec,
-) -> Option<String> {
+) -> Option<Note> {
     let stated = &spec.task.component.image;
     let listed = view.image_named(&tagged(stated)).filter(|_| !stated.contains('@'))?;
     let Image { name, info, meta, .. } = listed;
-    let built = view.get::<BuiltImage>(name)?;
+    let is_local = |_: &&BuiltImage| view.pushed_images().all(|it| it.name != *name);
+    let built = view.get::<BuiltImage>(name).filter(is_local)?;
     let is_shared = view.tenant_of_stack(stack).is_some() && !view.is_in_scope(stack, &meta.stack);
     if built.stack == stack || built.digest != info.digest.to_string() || is_shared {
         return None;
@@ -62,14 +63,9 @@ pub fn keep_own_build(
     let users = members(view, stack).map(|it| (it.spec.name == spec.name, &it.spec.task.component));
     let users = users.filter(|(_, it)| it.image.contains('@') && tagged(&it.image) == *name);
     let Some((_, own)) = users.max_by_key(|(is_same, _)| *is_same) else {
-        return Some(format!("image {name} was built for {owner}; --build builds this project"));
+        return Some(warnings::image_of_other_stack(name, owner));
     };
     spec.task.component.image.clone_from(&own.image);
-    (pinned_digest(&own.image) != Some(info.digest)).then(|| {
-        format!(
-            "image {name} was last built for {owner}, so stack {stack} keeps its own; deploy with \
-             --build, or name that build as {name}@{}",
-            info.digest
-        )
-    })
+    (pinned_digest(&own.image) != Some(info.digest))
+        .then(|| warnings::own_build_kept(name, owner, stack, info.digest))
 }

@@ -38,6 +38,7 @@ pub use self::choice::Choice;
 pub use self::difference::{Difference, changed_values};
 pub use self::migrate::Pruned;
 pub(crate) use self::outcome::clean_up;
+pub(crate) use self::outcome::is_rolled_out;
 pub use self::pin_to::stack_on;
 pub use self::reset::reset_effects;
 pub use self::saves::{Version, retention_rule};

@@ -153,7 +153,7 @@ pub(crate) fn clean_up(view: &View) -> Vec<Change> {
 }
 
 /// Whether `service` has no update or rollback that is pending, in progress or paused.
-pub(super) fn is_rolled_out(view: &View, service: &Service) -> bool {
+pub(crate) fn is_rolled_out(view: &View, service: &Service) -> bool {
     match service.update_state() {
         None => Rollout::of(view, service).is_none(),
         Some(state) => state.is_over(),

@@ -18,7 +18,7 @@ use crate::query::targets::migration;
 use crate::query::{constraint, depends_on, devices};
 use crate::state::{
     KeptWorkload, Pin, PinnedSpec, ServiceTriggers, Setback, StackRevision, View, name_some,
-    refused,
+    refused, warnings,
 };
 use crate::write::admit::stack_rollback::{Step, admit_steps};
 use crate::{Change, PinOutcome};
@@ -77,11 +77,11 @@ impl History<'_> {
         outcome.changes.extend(triggers.cloned());
         let changed = revision.changed_since(self.entries().next()).into_iter();
         let others = changed.filter(|name| !outcome.services.contains(name)).cloned();
-        outcome.warnings.extend(name_some(others).map(|names| {
-            format!("unchanged, because they are not global services of {host} in both revisions: {names}")
-        }));
+        outcome
+            .warnings
+            .extend(name_some(others).map(|names| warnings::unpinned_changes(host, names)));
         let has_failed = revision.setback() == Some(Setback::Failed);
-        outcome.warnings.extend(has_failed.then(|| format!("{shown} failed when it was deployed")));
+        outcome.warnings.extend(has_failed.then(|| warnings::failed_revision(shown)));
         Ok(outcome.for_node(node))
     }
 

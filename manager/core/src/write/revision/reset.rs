@@ -8,7 +8,9 @@
 //!
 //! The history gains an entry even if its content stays, from which editors learn of the reset.
 
-use skep_api::{Error, ErrorKind, IdGen, Mode, Result, RevisionOrigin, Service, ServiceSpec, Time};
+use skep_api::{
+    Error, ErrorKind, IdGen, Mode, Note, Result, RevisionOrigin, Service, ServiceSpec, Time,
+};
 
 use super::History;
 use super::rollback::Extent;
@@ -24,7 +26,7 @@ impl StackRevision {
 
 impl History<'_> {
     /// Admits a reset: its changes, its actions, and notes on what it leaves alone.
-    pub fn admit_reset(&self, ids: &mut IdGen) -> Result<(Vec<Change>, Vec<Action>, Vec<String>)> {
+    pub fn admit_reset(&self, ids: &mut IdGen) -> Result<(Vec<Change>, Vec<Action>, Vec<Note>)> {
         let stack = self.stack;
         let starter = self.starter().ok_or_else(|| {
             Error::new(ErrorKind::FailedPrecondition, format!("stack {stack} has no starter"))

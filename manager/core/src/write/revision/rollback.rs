@@ -16,14 +16,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 
 use skep_api::{
-    CollectMap, Error, ErrorKind, IdGen, Mode, NetworkSpec, Reference, RestartCondition, Result,
-    STACK_LABEL, ServiceSpec, excerpt,
+    CollectMap, Error, ErrorKind, IdGen, Mode, NetworkSpec, Note, Reference, RestartCondition,
+    Result, STACK_LABEL, ServiceSpec, excerpt,
 };
 
 use super::{History, members, reset};
 use crate::query::live::retention::applied;
-use crate::state::StackRevision;
 use crate::state::routes::merge::conflict;
+use crate::state::{StackRevision, warnings};
 use crate::write::admit::stack_rollback::{Step, admit_steps};
 use crate::{Action, Change, Prune, admit_create_network, pinned_digest};
 
@@ -67,7 +67,7 @@ impl History<'_> {
         revision: &StackRevision,
         prune: Prune,
         ids: &mut IdGen,
-    ) -> Result<(Vec<Change>, Vec<Action>, Vec<String>)> {
+    ) -> Result<(Vec<Change>, Vec<Action>, Vec<Note>)> {
         self.admit_return(revision, prune, Extent::Rollback, ids)
     }
 
@@ -77,7 +77,7 @@ impl History<'_> {
         prune: Prune,
         extent: Extent,
         ids: &mut IdGen,
-    ) -> Result<(Vec<Change>, Vec<Action>, Vec<String>)> {
+    ) -> Result<(Vec<Change>, Vec<Action>, Vec<Note>)> {
         let (view, stack) = (self.view, self.stack);
         let (mut steps, mut restored, mut notes) = (Vec::new(), Vec::new(), Vec::new());
         let newest = self.entries().next();
@@ -88,7 +88,7 @@ impl History<'_> {
             // Even an unchanged one has run again for each later revision.
             if current.is_some_and(|service| service.spec.options().runs_before_update) {
                 let has_run = newest.is_some_and(|newest| newest.id != revision.id);
-                notes.extend(has_run.then(|| format!("migration {name} is not rolled back")));
+                notes.extend(has_run.then(|| warnings::migration_stays(name)));
                 continue;
             }
             let content = self.content(digest).ok_or_else(|| {
@@ -103,7 +103,7 @@ impl History<'_> {
                 }
             }
             if content.spec.options().runs_before_update && current.is_none() {
-                notes.push(format!("migration {name} was removed, and does not run again"));
+                notes.push(warnings::migration_removed(name));
                 continue;
             }
             let mode = discriminant(&content.spec.mode);
@@ -126,9 +126,7 @@ impl History<'_> {
             if prune == Prune::Remove || is_in_the_way || is_renamed {
                 steps.push(Step::Remove(added.id));
             } else {
-                notes.push(format!(
-                    "service {name} was added later and stays; `skep service rm {name}` removes it"
-                ));
+                notes.push(warnings::later_service(name));
             }
         }
         steps.extend(restored.iter().map(Step::Return));
@@ -145,7 +143,7 @@ impl History<'_> {
         &self,
         specs: &[ServiceSpec],
         ids: &mut IdGen,
-        notes: &mut Vec<String>,
+        notes: &mut Vec<Note>,
     ) -> Result<Vec<Change>> {
         let (view, stack) = (self.view, self.stack);
         let name = format!("{stack}_default");
@@ -154,7 +152,7 @@ impl History<'_> {
         {
             return Ok(Vec::new());
         }
-        notes.push(format!("network {name} was removed, and is created with default settings"));
+        notes.push(warnings::default_network(&name));
         let labels = [(STACK_LABEL.to_owned(), stack.to_owned())].into();
         let spec = NetworkSpec { name, labels, ..NetworkSpec::default() };
         Ok(admit_create_network(view, spec, ids)?.changes)
@@ -183,14 +181,11 @@ impl History<'_> {
     }
 }
 
-fn scale_note(now: &ServiceSpec, then: &ServiceSpec) -> Option<String> {
+fn scale_note(now: &ServiceSpec, then: &ServiceSpec) -> Option<Note> {
     let name = &now.name;
     match (now.mode, then.mode) {
         (Mode::Replicated { replicas }, Mode::Replicated { replicas: had }) if replicas != had => {
-            Some(format!(
-                "service {name} keeps its replica count of {replicas}; `skep service scale \
-                 {name}={had}` restores the earlier one"
-            ))
+            Some(warnings::replicas_kept(name, replicas, had))
         }
         _ => None,
     }

@@ -72,7 +72,7 @@ fn begin_rollback(swarm: &mut Cluster, to: &str) -> skep_api::Result<Vec<String>
         changes.extend(history.admit_completion(&mut swarm.ids)?.0);
     }
     commit(swarm, changes, &history.rollback_provenance(revision, to));
-    Ok(notes)
+    Ok(skep_api::Note::texts(notes))
 }
 
 /// The same for a client that waits.
@@ -372,7 +372,9 @@ fn a_stack_keeps_its_own_build_of_a_tag_that_another_stack_has_built() {
             deploy(&mut swarm, &[&format!("web image={pinned}")]);
         }
         let mut spec = service_spec("s_web", &["image=app"]);
-        let warning = keep_own_build(&swarm.view(), None, STACK, &mut spec).unwrap_or_default();
+        let warning = keep_own_build(&swarm.view(), None, STACK, &mut spec)
+            .map(String::from)
+            .unwrap_or_default();
         (crate::pinned_digest(&spec.task.component.image).map(|it| it.0[0]), warning)
     };
     assert!(build("preview", 1).1.contains("was built for stack preview"));
@@ -410,7 +412,7 @@ fn validating_a_rollback_gives_the_services_of_its_plan_and_no_revision() {
     let mut draft = |_: &View, ids: &mut skep_api::IdGen| -> skep_api::Result<crate::Plan> {
         Ok(history.admit_rollback(history.find("2")?, Prune::Keep, ids)?.0.into())
     };
-    let (admission, kind) = (crate::Admission::unrestricted(), crate::WriteKind::Services);
+    let (admission, kind) = (crate::Admission::unrestricted(), crate::WriteKind::Rollback);
     let validated = admission.validate(&view, kind, &mut swarm.ids, &mut draft).unwrap();
     let planned = admission.plan(&view, kind, &mut swarm.ids, &mut draft).unwrap();
     for (plan, has_revision) in [(validated, false), (planned, true)] {

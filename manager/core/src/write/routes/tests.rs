@@ -103,7 +103,7 @@ fn a_failing_route_says_why() {
         "another service has this route; remove one of the two",
     ];
     assert_eq!(route_statuses(&view, &view)[1].errors, expected);
-    assert_eq!(route_warnings(&view, &view.service_named("a").unwrap().spec), expected[..1]);
+    assert_eq!(route_warnings(&view, &view.service_named("a").unwrap().spec).notes, expected[..1]);
     assert!(route_statuses(&view, &view.of_stack("other")).is_empty());
 }
 

@@ -1,11 +1,11 @@
 //! The admission of a store's first use, adoption, move and removal.
 
-use skep_api::{Error, ErrorKind, Id, Node, Result, StoreHome, StoreRecord};
+use skep_api::{Error, ErrorKind, Id, Node, Note, Result, StoreHome, StoreRecord};
 
 use super::StoreName;
 use super::copies::{Ownership, host_name};
 use crate::query::tenancy::allowed::allows_node;
-use crate::state::{Change, CopyState, StoreCopy, StoreSurvey, View, name_some, refused};
+use crate::state::{Change, CopyState, StoreCopy, StoreSurvey, View, name_some, refused, warnings};
 use crate::write::replication;
 
 /// The names in a warning about a node's data: it travels in a header.
@@ -203,7 +203,7 @@ impl StoreName {
 }
 
 /// Warnings that name the stores and volumes which only `node` holds.
-pub fn sole_data_warnings(view: &View, node: Id<Node>) -> Vec<String> {
+pub fn sole_data_warnings(view: &View, node: Id<Node>) -> Vec<Note> {
     let stores = StoreName::all(view).filter(|(_, record)| record.home == node);
     let copies = StoreCopy::listed(view).filter(|copy| copy.home == node);
     let copies = copies.filter(|copy| copy.state == CopyState::Unclaimed);
@@ -219,7 +219,7 @@ pub fn sole_data_warnings(view: &View, node: Id<Node>) -> Vec<String> {
     for one in &moves {
         if let Some(impasse) = crate::write::decide::moves::impasse(view, one) {
             moving.retain(|name| !one.volumes.contains(name));
-            impasses.push(impasse);
+            impasses.push(warnings::blocked_move(impasse));
         }
     }
     let host = host_name(view, node);
@@ -229,24 +229,13 @@ pub fn sole_data_warnings(view: &View, node: Id<Node>) -> Vec<String> {
             true => "`skep store move` moves a shared one while the node is up",
             false => "`skep restore store NAME` restores one that has a backup",
         };
-        format!(
-            "only node {host} holds the data of these stores: {stores}; they are unavailable \
-             without it, and {fix}"
-        )
+        warnings::sole_stores(&host, stores, fix)
     });
-    let moving = list(moving).map(|volumes| {
-        format!(
-            "these volumes move with their tasks: {volumes}; the tasks are stopped during the copy, \
-             so keep {host} running and check `skep volume ls --all`"
-        )
-    });
+    let moving = list(moving).map(|volumes| warnings::moving_volumes(volumes, &host));
     let volumes = list(staying).map(|volumes| {
         let export =
             if is_up { "save one with `skep volume export` on that node, or " } else { "" };
-        format!(
-            "only node {host} holds the data of these volumes: {volumes}; {export}restore one that \
-             has a backup with `skep restore volume NAME@{node} --node NODE`"
-        )
+        warnings::sole_volumes(&host, volumes, export, node)
     });
     stores
         .into_iter()

@@ -33,7 +33,7 @@ pub use self::lifecycle::{Retirement, sole_data_warnings};
 pub(crate) use self::per_node::admit_store_scopes;
 pub use self::plan::StorePlan;
 pub use self::report::{HeldStore, ReportOutcome, StoreReport};
-pub(crate) use self::servers::store_server_warnings;
+pub(crate) use self::servers::store_server_dangers;
 use crate::query::needs::Resource;
 use crate::query::nodes::places;
 use crate::query::stores::{self, LONE, lone_name, owner, stack, task_owner};

@@ -1,38 +1,52 @@
 //! Stores whose keys are in Redis. Each task follows its own service's `url`, so services that
 //! disagree about it have different data under one name.
-//!
-//! That is a warning and no refusal: each service gets what its spec says, a backup with such specs
-//! must restore, and `service update` changes one service at a time.
 
 use std::collections::BTreeSet;
 
-use skep_api::{Service, StoreSpec};
+use skep_api::{Danger, Service, StoreSpec};
 
 use super::opens;
 use super::per_node::{name_of, written_services};
 use crate::query::stores::uses_key_values;
 use crate::state::labels::RunOf;
-use crate::state::{Change, View};
+use crate::state::{Change, View, warnings};
+use crate::write::admit::dangers::version_of;
 
-const FIX: &str = "list the store with the same `url` in both, or give one store another name";
-
-/// Names each store about which a service in `changes` disagrees with another that may use it.
-pub(crate) fn store_server_warnings(view: &View, changes: &[Change]) -> Vec<String> {
+/// The stores that `changes` split between services, or whose keys they leave behind.
+pub(crate) fn store_server_dangers(view: &View, changes: &[Change]) -> Vec<Danger> {
     let written = written_services(changes);
     if written.is_empty() {
         return Vec::new();
     }
     let is_written = |service: &Service| written.contains_key(&service.id);
     let unchanged = view.services().filter(|service| !is_written(service));
-    let after = unchanged.chain(written.values().flatten().copied());
+    let after = Vec::from_iter(unchanged.chain(written.values().flatten().copied()));
+    let mut dangers = splits(view, &after, &is_written);
+    if !dangers.is_empty() {
+        let earlier = splits(view, &Vec::from_iter(view.services()), &is_written);
+        dangers.retain(|it| !earlier.contains(it));
+    }
+    for next in written.values().flatten() {
+        dangers
+            .extend(view.service(next.id).into_iter().flat_map(|it| hidden_keys(view, it, next)));
+    }
+    dangers
+}
+
+/// Each store about which a written service disagrees with another that may use it.
+fn splits(
+    view: &View,
+    services: &[&Service],
+    is_written: &dyn Fn(&Service) -> bool,
+) -> Vec<Danger> {
     // A command keeps the settings that its service had when it started.
-    let after = after.filter(|service| RunOf::of(&service.spec).is_none());
-    let after = Vec::from_iter(after.map(|service| (service, view.service_settings(service))));
-    let mut warnings = BTreeSet::new();
-    for (one, own) in &after {
+    let all = services.iter().copied().filter(|service| RunOf::of(&service.spec).is_none());
+    let all = Vec::from_iter(all.map(|service| (service, view.service_settings(service))));
+    let mut dangers = Vec::new();
+    for (one, own) in &all {
         for (label, store) in own.options.stores.iter().filter(|it| it.1.redis.is_some()) {
             let name = name_of(one, own, label);
-            for (other, settings) in after.iter().filter(|it| is_written(one) || is_written(it.0)) {
+            for (other, settings) in all.iter().filter(|it| is_written(one) || is_written(it.0)) {
                 let listed = settings.options.stores.get(label);
                 let may_use =
                     listed.is_some() || (opens(settings, label) && uses_key_values(other));
@@ -43,17 +57,30 @@ pub(crate) fn store_server_warnings(view: &View, changes: &[Change]) -> Vec<Stri
                     [(&one.spec.name, place(Some(store))), (&other.spec.name, place(listed))];
                 both.sort();
                 let [(first, here), (second, there)] = both;
-                if here == there {
-                    continue;
-                }
-                warnings.insert(format!(
-                    "store {name} is not shared: its keys are {here} for {first} and {there} for \
-                     {second}; {FIX}"
-                ));
+                let split = (here != there)
+                    .then(|| warnings::split_store(&name, here, first, there, second));
+                dangers.extend(split.filter(|it| !dangers.contains(it)));
             }
         }
     }
-    Vec::from_iter(warnings)
+    dangers
+}
+
+/// The stores that move between Redis and the built-in store. A new address of the server is no
+/// danger, because a failover needs one.
+fn hidden_keys(view: &View, stored: &Service, next: &Service) -> Vec<Danger> {
+    let [old, new] = [stored, next].map(|it| view.service_settings(it));
+    let labels = BTreeSet::from_iter(old.options.stores.keys().chain(new.options.stores.keys()));
+    let used = labels.into_iter().filter(|it| opens(&old, it) && opens(&new, it));
+    let hidden = used.filter(|_| uses_key_values(stored)).filter_map(|label| {
+        let [before, after] = [&old, &new].map(|it| it.options.stores.get(label));
+        let [was_remote, is_remote] =
+            [before, after].map(|it| it.is_some_and(|it| it.redis.is_some()));
+        let name = name_of(stored, &old, label);
+        (was_remote != is_remote && (was_remote || name.find(view).is_ok()))
+            .then(|| warnings::hidden_keys(name, place(before), &next.spec.name, place(after)))
+    });
+    hidden.map(|it| it.at(version_of(stored))).collect()
 }
 
 /// Where the keys are. The user, the password and TLS do not change that.
@@ -93,11 +120,11 @@ mod tests {
                 });
             }
         }
-        store_server_warnings(&view, &changes)
+        store_server_dangers(&view, &changes).iter().map(ToString::to_string).collect()
     }
 
     #[test]
-    fn a_store_name_that_means_different_data_in_a_stack_is_reported() {
+    fn a_store_name_that_means_different_data_in_a_stack_is_a_danger() {
         let (keys, sql) = ("wasi:keyvalue/store@0.2.0-draft", "fermyon:spin/sqlite@2.0.0");
         for (stores, place) in [
             (r#"{"default":{}}"#, "in the built-in store"),
@@ -105,8 +132,7 @@ mod tests {
             (r#"{"default":{"url":"redis://other"}}"#, "in Redis at other:6379/0"),
         ] {
             let places = format!("in Redis at db:6379/0 for shop_a and {place} for shop_b");
-            let expected =
-                format!("store shop/default is not shared: its keys are {places}; {FIX}");
+            let expected = format!("store shop/default is not shared: its keys are {places}");
             assert_eq!(admit("shop", stores, keys), [expected]);
         }
         for (stack, stores, import, warnings) in [

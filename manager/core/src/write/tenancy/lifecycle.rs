@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use skep_api::{
-    AccessSpec, Digest, Error, ErrorKind, IdGen, Result, Role, SigningKey, Tenant, TenantDefaults,
-    Time, excerpt, parse_long_duration,
+    AccessSpec, Digest, Error, ErrorKind, IdGen, Note, Result, Role, SigningKey, Tenant,
+    TenantDefaults, Time, Warnings, excerpt, parse_long_duration,
 };
 
 use super::names::{Existing, claim_domains, claim_stack, foreign_objects};
@@ -13,7 +13,7 @@ use super::quota_use;
 use crate::query::constraint::Constraint;
 use crate::query::tenancy::allowed::is_named;
 use crate::query::tenancy::policy;
-use crate::state::{Change, Draft, Key, TenantTemplate, View, networks, refused};
+use crate::state::{Change, Draft, Key, TenantTemplate, View, networks, refused, warnings};
 use crate::write::admit::access::admit_create_access;
 use crate::write::hosting::DELETE_AFTER;
 
@@ -61,12 +61,12 @@ pub fn admit_put_tenants(
     requests: &[TenantRequest],
     now: Time,
     ids: &mut IdGen,
-) -> Result<(Vec<Change>, View, Vec<String>)> {
+) -> Result<(Vec<Change>, View, Warnings)> {
     let (mut draft, mut names) = (Draft::new(view, now), BTreeSet::new());
-    let mut notes = Vec::new();
+    let mut found = Warnings::default();
     for request in requests {
         let result = match names.insert(&request.name) {
-            true => put(&mut draft, request, ids, &mut notes),
+            true => put(&mut draft, request, ids, &mut found),
             false => Err(Error::invalid("the name is specified twice")),
         };
         result.map_err(|error| Error {
@@ -75,9 +75,8 @@ pub fn admit_put_tenants(
         })?;
     }
     let after = draft.view();
-    let mut warnings = warnings(&after, |tenant| names.contains(&tenant.name));
-    warnings.extend(notes);
-    Ok((draft.finish(), after, warnings))
+    found.notes.splice(..0, excesses(&after, |tenant| names.contains(&tenant.name)));
+    Ok((draft.finish(), after, found))
 }
 
 /// Admits new settings for future tenants. An empty value restores the built-in default.
@@ -138,7 +137,7 @@ fn put(
     draft: &mut Draft,
     request: &TenantRequest,
     ids: &mut IdGen,
-    warnings: &mut Vec<String>,
+    warnings: &mut Warnings,
 ) -> Result<()> {
     let (view, now, name) = (draft.view(), draft.now(), &request.name);
     let date = view.date(now);
@@ -187,7 +186,7 @@ fn assign_names(
     view: &View,
     tenant: &mut Tenant,
     request: &TenantRequest,
-    warnings: &mut Vec<String>,
+    warnings: &mut Warnings,
 ) -> Result<Vec<Change>> {
     let adopted = request.settings.get(ADOPT).into_iter().flat_map(|list| list.split(','));
     let adopted: BTreeSet<_> = adopted.map(str::trim).filter(|stack| !stack.is_empty()).collect();
@@ -208,19 +207,19 @@ fn assign_names(
         let history = crate::write::revision::forget(view, stack);
         check_empty(&crate::query::live::retention::applied(view, &history), stack)?;
         if !view.saves_of(stack).is_empty() {
-            warnings.push(format!("the editor's saves of stack {stack} are deleted"));
+            warnings.dangers.push(warnings::deleted_saves(stack).at(&tenant.id));
         }
         changes.extend(history);
     }
     let mut fresh = tenant.fresh_stacks.clone();
     for stack in tenant.stacks.difference(&had) {
-        changes.extend(claim_stack(view, tenant, stack, existing(stack), warnings)?);
+        changes.extend(claim_stack(view, tenant, stack, existing(stack), &mut warnings.notes)?);
         fresh.insert(stack.clone());
     }
     fresh.retain(|stack| tenant.stacks.contains(stack) && existing(stack) == Existing::Refuse);
     let settings = view.swarm_settings();
     let domains = old.map(|old| old.domains(&settings.tenant_domain)).unwrap_or_default();
-    warnings.extend(claim_domains(view, settings, tenant, &domains, existing(&tenant.name))?);
+    warnings.notes.extend(claim_domains(view, settings, tenant, &domains, existing(&tenant.name))?);
     tenant.fresh_stacks = fresh;
     Ok(changes)
 }
@@ -373,7 +372,7 @@ fn check_empty(view: &View, stack: &str) -> Result<()> {
 }
 
 /// Where the selected tenants already exceed their settings.
-fn warnings(view: &View, select: impl Fn(&Tenant) -> bool) -> Vec<String> {
+fn excesses(view: &View, select: impl Fn(&Tenant) -> bool) -> Vec<Note> {
     let mut warnings = Vec::new();
     for (tenant, used) in quota_use(view, select) {
         let name = &tenant.name;
@@ -381,7 +380,7 @@ fn warnings(view: &View, select: impl Fn(&Tenant) -> bool) -> Vec<String> {
             if let Some(limit) = tenant.quotas.limit(quota).filter(|limit| used > *limit) {
                 let [used, limit] = [used, limit].map(|amount| quota.format(Some(amount)));
                 let quota = quota.name();
-                warnings.push(format!("tenant {name} is over quota `{quota}`: {used} of {limit}"));
+                warnings.push(warnings::over_quota(name, quota, used, limit));
             }
         }
         let services = view.services().filter(|o| tenant.stacks.contains(&o.meta.stack));
@@ -391,7 +390,7 @@ fn warnings(view: &View, select: impl Fn(&Tenant) -> bool) -> Vec<String> {
         }
         let is_unknown = |name: &&String| !view.nodes().any(|node| is_named(node, name));
         let unknown = tenant.policy.nodes.iter().filter(is_unknown);
-        warnings.extend(unknown.map(|node| format!("tenant {name}: node {node} not found")));
+        warnings.extend(unknown.map(|node| warnings::unknown_node(name, node)));
     }
     warnings
 }

@@ -20,13 +20,13 @@ mod tests;
 use std::collections::BTreeMap;
 
 use skep_api::{
-    Error, ErrorKind, Meta, MountKind, Record, Result, STACK_LABEL, Service, ServiceSpec,
+    Error, ErrorKind, Meta, MountKind, Note, Record, Result, STACK_LABEL, Service, ServiceSpec,
     SwarmSettings, Tenant,
 };
 
 use crate::query::tenancy::hosts::{covers, is_reserved_host, matches_wildcard, reserved};
 use crate::state::{
-    Change, Key, Object, StackExpiry, StoreCopy, View, name_some, networks, refused,
+    Change, Key, Object, StackExpiry, StoreCopy, View, name_some, networks, refused, warnings,
 };
 use crate::write::admit::access::adopted;
 use crate::write::admit::name::check_dns;
@@ -45,7 +45,7 @@ pub(super) fn claim_stack(
     tenant: &Tenant,
     stack: &str,
     existing: Existing,
-    warnings: &mut Vec<String>,
+    warnings: &mut Vec<Note>,
 ) -> Result<Vec<Change>> {
     check_dns(stack)?;
     if view.swarm_settings().reserved_names.iter().any(|name| is_same_name(name, stack)) {
@@ -62,9 +62,7 @@ pub(super) fn claim_stack(
     let changes = adoption(view, stack);
     if existing == Existing::Adopt {
         let name = &tenant.name;
-        warnings.extend(users.map(|users| {
-            format!("tenant {name} does not get {users}, because they are not in stack {stack}")
-        }));
+        warnings.extend(users.map(|users| warnings::not_adopted(name, users, stack)));
         return Ok(changes);
     }
     if let Some(contents) = name_some(contents(view, stack, &changes).into_iter()) {
@@ -80,7 +78,7 @@ pub(super) fn claim_stack(
 }
 
 /// Warns if a service that `tenant` got with its stack uses objects of another owner.
-pub(super) fn foreign_objects(view: &View, tenant: &Tenant, service: &Service) -> Option<String> {
+pub(super) fn foreign_objects(view: &View, tenant: &Tenant, service: &Service) -> Option<Note> {
     let component = &service.spec.task.component;
     let secrets = component.secrets.iter().map(|secret| Key::Secret(secret.id));
     let configs = component.configs.iter().map(|config| Key::Config(config.id));
@@ -88,11 +86,7 @@ pub(super) fn foreign_objects(view: &View, tenant: &Tenant, service: &Service) -
     let foreign =
         used.filter(|key| view.stack_of(*key).is_some_and(|of| !tenant.stacks.contains(of)));
     let names = name_some(foreign.map(|key| format!("{} {}", key.parts().0, view.name_of(key))))?;
-    Some(format!(
-        "service {} of tenant {} still uses {names} of another owner; the tenant can read its \
-         logs, and cannot update it until you remove those from the service",
-        service.spec.name, tenant.name
-    ))
+    Some(warnings::foreign_objects(&service.spec.name, &tenant.name, names))
 }
 
 /// Checks the domains that `tenant` has under `settings` and that are not in `had`.
@@ -102,7 +96,7 @@ pub(super) fn claim_domains(
     tenant: &Tenant,
     had: &[String],
     existing: Existing,
-) -> Result<Vec<String>> {
+) -> Result<Vec<Note>> {
     let mut warnings = Vec::new();
     for domain in tenant.domains(&settings.tenant_domain).iter().filter(|new| !had.contains(new)) {
         let is_default = !tenant.policy.domains.contains(domain);
@@ -135,7 +129,7 @@ pub(super) fn claim_domains(
                 "choose another name, or first give the tenant that domain: `--domains {domain}`"
             )));
         }
-        warnings.push(format!("tenant {}: its domain {domain} overlaps {users}", tenant.name));
+        warnings.push(warnings::overlapping_domain(&tenant.name, domain, users));
     }
     Ok(warnings)
 }
@@ -175,7 +169,7 @@ pub(crate) fn check_settings(view: &View, new: &SwarmSettings) -> Result<()> {
 }
 
 /// Warns an administrator who creates a service that a tenant will control, or whose image it does.
-pub fn tenant_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
+pub fn tenant_warnings(view: &View, spec: &ServiceSpec) -> Vec<Note> {
     let stored = view.service_named(&spec.name);
     let stack = match stored {
         Some(service) => service.meta.stack.as_str(),
@@ -183,10 +177,7 @@ pub fn tenant_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
     };
     let mut warnings = Vec::new();
     if let Some(tenant) = view.tenant_of_stack(stack).filter(|_| stored.is_none()) {
-        warnings.push(format!(
-            "stack {stack} belongs to tenant {}, who can change its services and read its secrets",
-            tenant.name
-        ));
+        warnings.push(warnings::stack_of_tenant(stack, &tenant.name));
     }
     let reference = &spec.task.component.image;
     let is_new = stored.is_none_or(|service| service.spec.task.component.image != *reference);
@@ -195,7 +186,7 @@ pub fn tenant_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
         && is_new
         && !tenant.stacks.contains(stack)
     {
-        warnings.push(format!("image {} belongs to tenant {}", image.name, tenant.name));
+        warnings.push(warnings::image_of_tenant(&image.name, &tenant.name));
     }
     warnings
 }

@@ -30,7 +30,7 @@ fn put(swarm: &mut Cluster, name: &str, settings: &str) -> Result<Vec<String>> {
         admit_put_tenants(&swarm.view(), &[request], swarm.now, &mut swarm.ids)?;
     admit_tenant_limits(&swarm.view(), &changes)?;
     swarm.apply(changes);
-    Ok(warnings)
+    Ok(skep_api::Note::texts(warnings.into_notes()))
 }
 
 fn create(swarm: &mut Cluster, scope: &str, line: &str) -> Result<()> {

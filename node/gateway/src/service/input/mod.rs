@@ -25,8 +25,8 @@ use super::dropped::Source;
 use super::hosts;
 use super::spec::Spread;
 use crate::failure::Failure;
-use crate::generic;
 use crate::json::{Driver, Map};
+use crate::{generic, warnings};
 
 /// A service spec as received.
 #[derive(Debug, Default, Deserialize)]
@@ -191,9 +191,7 @@ struct Amounts {
 impl Amounts {
     fn read(self, warnings: &mut Vec<String>) -> Result<Resources, Failure> {
         if self.swap_bytes.is_some() || self.memory_swappiness.is_some() {
-            warnings.push(
-                "SwapBytes and MemorySwappiness have no effect: components have no swap".to_owned(),
-            );
+            warnings.push(warnings::unused_swap().into());
         }
         Ok(Resources {
             cpus: NanoCpus(amount(self.nano_cpus, |n| {
@@ -292,8 +290,7 @@ struct Attachment {
 
 fn attachments(given: Vec<Attachment>, warnings: &mut Vec<String>) -> Vec<NetworkAttachment> {
     if given.iter().any(|network| !network.driver_opts.is_empty()) {
-        warnings
-            .push("DriverOpts of networks have no effect: Skep has no network drivers".to_owned());
+        warnings.push(warnings::unused_driver_options().into());
     }
     let attachment = |Attachment { target, aliases, .. }| NetworkAttachment { target, aliases };
     given.into_iter().map(attachment).collect()

@@ -31,7 +31,10 @@ fn run(swarm: &mut Cluster, node: Option<&str>) -> Result<(Task, Vec<String>)> {
     let (changes, job) = admit_command((&view, &view), &request, id, &mut swarm.ids)?;
     swarm.write(changes);
     swarm.run("run");
-    Ok((swarm.view().tasks_of(job.id).next().expect("a task").clone(), job.warnings))
+    Ok((
+        swarm.view().tasks_of(job.id).next().expect("a task").clone(),
+        skep_api::Note::texts(job.warnings),
+    ))
 }
 
 fn grant(swarm: &Cluster, task: &Task) -> Grant {

@@ -250,7 +250,7 @@ fn create(cluster: &mut Cluster, name: &str, settings: &[&str]) -> Vec<String> {
     let spec = service_spec(name, settings);
     let created = admit_create_service(&cluster.view(), spec, &mut cluster.ids).unwrap();
     cluster.apply(created.changes);
-    rotation_warnings(&cluster.view(), created.id)
+    skep_api::Note::texts(rotation_warnings(&cluster.view(), created.id))
 }
 
 #[test]

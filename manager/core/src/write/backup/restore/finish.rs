@@ -5,13 +5,13 @@
 use std::collections::BTreeSet;
 use std::mem::discriminant;
 
-use skep_api::{Id, IdGen, Mode, Node, Result, Service, Slot, SpecVersion, Task, TaskState};
+use skep_api::{Id, IdGen, Mode, Node, Note, Result, Service, Slot, SpecVersion, Task, TaskState};
 
 use super::{RestoredData, check_pins, forget, runs, tenant_of};
 use crate::query::live::retention::applied;
 use crate::query::nodes::could_host;
 use crate::query::{orphans, stop};
-use crate::state::{Change, Key, Object, Rollout, Rotation, StackRestore, View, refused};
+use crate::state::{Change, Key, Object, Rollout, Rotation, StackRestore, View, refused, warnings};
 use crate::write::losses::{Occasion, losses};
 use crate::{Action, Prune, StackRequest, admit_stack, is_command_job};
 
@@ -83,8 +83,10 @@ pub fn plan_removals(
     ids: &mut IdGen,
 ) -> Vec<String> {
     match draft_finish(view, request, data, ids) {
-        Ok((changes, _)) => losses(view, &changes, Occasion::Restore, None),
-        Err(error) => vec![format!("warning: the restore would be refused: {}", error.message)],
+        Ok((changes, _)) => {
+            Note::texts(losses(view, &changes, Occasion::Restore, None).into_notes())
+        }
+        Err(error) => vec![warnings::refused_restore(&error.message).into()],
     }
 }
 

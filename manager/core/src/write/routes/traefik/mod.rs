@@ -20,10 +20,11 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use skep_api::{CollectMap, RouteSpec, ServiceSpec, excerpt};
+use skep_api::{CollectMap, RouteSpec, ServiceSpec, Warnings, excerpt};
 
 use self::router::{Labels, Options, Router};
 use self::rule::Target;
+use crate::state::warnings;
 
 /// Bounds the work for one service. Real ones have up to a few kilobytes.
 const LABEL_BYTES_MAX: usize = 16 * 1024;
@@ -32,26 +33,37 @@ const SUGGESTION_BYTES_MAX: usize = 16 * 1024;
 /// The key that closes a route.
 const CLOSED: &str = "maintenance";
 
-/// The warning for a service with Traefik labels, on itself or on its tasks.
-pub(crate) fn warning(spec: &ServiceSpec) -> Option<String> {
+/// The middlewares that keep visitors out.
+const PROTECTIONS: [&str; 5] =
+    ["basicauth", "digestauth", "forwardauth", "ipallowlist", "ipwhitelist"];
+
+/// Adds the warning for a service with Traefik labels, on itself or on its tasks.
+pub(crate) fn check(spec: &ServiceSpec, found: &mut Warnings) {
     let all = spec.task.component.labels.iter().chain(&spec.labels);
     let all = Vec::from_iter(all.map(|(key, value)| (key.to_ascii_lowercase(), value.trim())));
     let own = all.iter().filter_map(|(key, value)| Some((key.strip_prefix("traefik.")?, *value)));
     let labels: Labels<'_> = own.collect_map();
     if labels.is_empty() {
-        return None;
+        return;
     }
-    let start = format!("service {}: Traefik labels have no effect", spec.name);
+    let name = &spec.name;
     if spec.has_option(RouteSpec::LABEL) {
-        return Some(format!("{start}, including their middlewares; only its routes apply"));
+        let is_open = !spec.options().routes.iter().any(RouteSpec::is_protected);
+        let protects = |key: &&&str| key.split('.').any(|part| PROTECTIONS.contains(&part));
+        return match labels.keys().find(protects).filter(|_| is_open) {
+            Some(key) => {
+                found.dangers.push(warnings::traefik_protection(name, skep_api::excerpt(key)))
+            }
+            None => found.notes.push(warnings::traefik_beside_routes(name)),
+        };
     }
     if labels.get("enable").is_some_and(|it| it.eq_ignore_ascii_case("false")) {
-        return Some(start);
+        return found.notes.push(warnings::traefik_disabled(name));
     }
     let bytes: usize = labels.iter().map(|(key, value)| key.len() + value.len()).sum();
     let text = (bytes <= LABEL_BYTES_MAX).then(|| Suggestion::new(&labels).text());
     let text = text.filter(|text| text.len() <= SUGGESTION_BYTES_MAX).unwrap_or_default();
-    Some(format!("{start}; to serve it at a host name, use x-skep.routes{text}"))
+    found.notes.push(warnings::traefik_without_routes(name, text));
 }
 
 #[derive(Default)]

@@ -12,6 +12,31 @@ fn warned(labels: &str) -> String {
     warning(&ServiceSpec { name: "web".to_owned(), labels, ..ServiceSpec::default() }).unwrap()
 }
 
+fn warning(spec: &ServiceSpec) -> Option<String> {
+    let mut found = Warnings::default();
+    check(spec, &mut found);
+    found.into_notes().pop().map(String::from)
+}
+
+#[test]
+fn open_routes_in_place_of_a_login_are_a_danger() {
+    for (middleware, routes, is_danger) in [
+        ("basicauth.users", "a.test", true),
+        ("basicauth.users", r#"[{"host": "a.test", "allow_from": ["10.0.0.0/8"]}]"#, false),
+        ("compress", "a.test", false),
+    ] {
+        let key = format!("traefik.http.middlewares.m.{middleware}");
+        let labels = [(key, "x".to_owned()), (RouteSpec::LABEL.to_owned(), routes.to_owned())];
+        let (labels, mut found) =
+            (std::collections::BTreeMap::from(labels).into(), Warnings::default());
+        check(&ServiceSpec { labels, ..ServiceSpec::default() }, &mut found);
+        assert_eq!(
+            (found.dangers.len(), found.notes.is_empty()),
+            (usize::from(is_danger), is_danger)
+        );
+    }
+}
+
 /// The routes of the suggested label, with their options.
 fn suggested(labels: &str) -> String {
     let text = warned(labels);

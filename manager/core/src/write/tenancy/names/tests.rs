@@ -48,12 +48,12 @@ fn admit(swarm: &mut Cluster, words: &[&str], warnings: &mut Vec<String>) -> Res
             let settings = pairs(values);
             let request = TenantRequest { name: name.into(), settings, ..Default::default() };
             let (changes, _, given) = admit_put_tenants(&view, &[request], swarm.now, ids)?;
-            *warnings = given;
+            *warnings = skep_api::Note::texts(given.into_notes());
             changes
         }
         ["svc", name, ref values @ ..] => {
             let spec = service_spec(name, values);
-            *warnings = tenant_warnings(&view, &spec);
+            *warnings = skep_api::Note::texts(tenant_warnings(&view, &spec));
             admit_create_service(&view, spec, ids)?.changes
         }
         ["mount", name, volume] => {
