@@ -105,9 +105,6 @@ pub(crate) enum Verb {
         /// Kill a running task
         #[arg(short, long)]
         force: bool,
-        /// Remove the task's anonymous volumes too
-        #[arg(short, long)]
-        volumes: bool,
         /// Names or IDs
         #[arg(required = true, value_name = "TASK")]
         tasks: Vec<String>,

@@ -222,8 +222,8 @@ async fn ask(client: &Client, verb: Verb) -> CliResult<()> {
         Verb::Run(args) => Box::pin(run::run(client, *args)).await,
         Verb::Stop { tasks } => run::apply(client, run::Action::Stop, &tasks).await,
         Verb::Start { tasks } => run::apply(client, run::Action::Start, &tasks).await,
-        Verb::Rm { force, volumes, tasks } => {
-            run::apply(client, run::Action::Remove { force, volumes }, &tasks).await
+        Verb::Rm { force, tasks } => {
+            run::apply(client, run::Action::Remove { force }, &tasks).await
         }
         Verb::Build(args) => Box::pin(stack::builds::run(client, &args)).await,
         Verb::Cp(args) => cp::run(client, &args).await,

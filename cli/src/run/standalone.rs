@@ -18,7 +18,7 @@ const END_WAIT_MAX: Duration = Duration::from_secs(15);
 pub(crate) enum Action {
     Start,
     Stop,
-    Remove { force: bool, volumes: bool },
+    Remove { force: bool },
 }
 
 /// Creates a task on the connected node, and waits for its start.
@@ -104,39 +104,19 @@ async fn apply_to(client: &Client, action: Action, name: &str) -> CliResult<()> 
                 return Ok(());
             }
         }
-        Action::Remove { force: false, .. } if before.iter().any(Task::is_active) => {
+        Action::Remove { force: false } if before.iter().any(Task::is_active) => {
             return Err(CliError::new(format!("cannot remove {name}: it is running"))
                 .hint(format!("run `skep stop {name}` first, or add --force")));
         }
-        Action::Remove { volumes, .. } => {
+        Action::Remove { .. } => {
             super::kill(client, &id).await?;
             // This frees its ports, but a lost node must not prevent the removal.
             if let Err(error) = stop(client, &service).await {
                 out::note(&error.message);
             }
-            if let Some(node) =
-                standalone::current(&before).and_then(|it| it.node).filter(|_| volumes)
-            {
-                remove_volumes(client, &id, node.to_string()).await?;
-            }
         }
     }
     client.control().remove_service(pb::ByName { name: id }).await?;
-    Ok(())
-}
-
-/// Removes the anonymous volumes that `node` keeps for a stopped task.
-async fn remove_volumes(client: &Client, service: &str, node: String) -> CliResult<()> {
-    let here = client.node_control().info(pb::InfoRequest {}).await?.into_inner().node_id;
-    let client =
-        client.on(&args::OnNode { node: Some(node).filter(|it| Some(it) != here.as_ref()) })?;
-    let listed = client.node().list_volumes(pb::ListVolumesRequest::default()).await?.into_inner();
-    for pb::Volume { name, .. } in listed.volumes.into_iter().filter(|it| it.kept_for == service) {
-        client
-            .node()
-            .remove_volume(pb::VolumeByName { name, force: true, with_task: true })
-            .await?;
-    }
     Ok(())
 }
 

@@ -86,9 +86,10 @@ fn a_standalone_task_keeps_its_logs_and_files_until_it_is_removed() -> Result<()
     let logs = wait_for("the run", || skep("logs f")?.ok(), |it| it.contains("/data/runs: xxx"))?;
     ensure!(logs.contains("cat /own/runs: xxx") && logs.contains("cat /runs: xxx"), "{logs}");
     assert_eq!(skep("cp f:/note -")?.ok()?, "hello");
-    skep("rm -f -v f")?.ok()?;
+    skep("rm -f f")?.ok()?;
     assert_eq!(skep("service ls -q")?.ok()?, "");
     let names = || -> Result<Vec<_>> {
+        skep("volume prune --force")?.ok()?;
         let entries = fs::read_dir(daemon.data().join("worker/volumes"))?.flatten();
         Ok(entries.filter(|it| it.path().is_dir()).map(|it| it.file_name()).collect())
     };

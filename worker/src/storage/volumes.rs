@@ -112,11 +112,11 @@ pub enum VolumeError {
         users: Vec<Id<Task>>,
     },
     /// It has the files of a task that can start again.
-    #[error("remove {name}: volume is in use by a stopped task; `{remover}` deletes both")]
+    #[error("remove {name}: volume is in use by a stopped task; {remover}")]
     Kept {
         /// The volume.
         name: String,
-        /// The command that deletes it.
+        /// How to delete it.
         remover: String,
     },
     /// The node has not received its assignments yet.

@@ -41,6 +41,14 @@ pub(crate) fn is_finished(view: &View, task: &Task) -> bool {
         && view.spec_of(task).is_some_and(|s| s.task.restart.condition != RestartCondition::Any)
 }
 
+/// Whether a replacement could repeat work that must not restart. A server must keep serving instead.
+pub(crate) fn runs_once(view: &View, task: &Task) -> bool {
+    let Some(spec) = view.spec_of(task) else { return false };
+    let is_private =
+        spec.endpoint.ports.is_empty() && view.declared_routes(task.service).is_empty();
+    spec.task.restart.condition == RestartCondition::None && (spec.mode.is_job() || is_private)
+}
+
 /// Whether the restart policy allows replacing this task.
 pub(crate) fn is_restarted(view: &View, task: &Task, now: Time) -> bool {
     let Some(spec) = view.spec_of(task) else { return false };

@@ -18,7 +18,6 @@ mod tests;
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use skep_api::{Bytes, Digest, Error, ErrorKind};
 use skep_storage::archive::{Kind, failed};
@@ -150,18 +149,6 @@ impl FileTree {
         self.export_entry(path, Some(name), archive, warn)
     }
 
-    /// Exports a whole volume, and stores a file with several names only once.
-    pub fn back_up(
-        &self,
-        archive: &mut dyn Write,
-        warn: &mut dyn FnMut(String),
-    ) -> Result<(), Error> {
-        match self.space() {
-            Ok(space) => space.back_up_live(Some(SystemTime::UNIX_EPOCH), archive, warn).map(drop),
-            Err(_) => export::run(&self.0, "", None, archive, warn),
-        }
-    }
-
     /// See [`Space::archive_completely`].
     pub fn archive_completely(&self, archive: &mut dyn Write) -> Result<(), Error> {
         self.space().map_err(|error| failed("copy", "/", &error))?.archive_completely(archive)
@@ -181,7 +168,7 @@ impl FileTree {
         import::run(&self.0, &normalize(path)?, archive, Method::Staged, tokio)
     }
 
-    /// Extracts an archive of [`Self::back_up`] into a directory that the caller discards after a
+    /// Extracts an archive of [`Space::back_up_live`] into a directory that the caller discards after a
     /// failure. Unlike an import, it needs no memory per entry, and keeps hard links and holes.
     pub fn restore(&self, archive: &mut dyn Read, tokio: &Handle) -> Result<(), Error> {
         import::run(&self.0, "", archive, Method::InPlace, tokio)?;

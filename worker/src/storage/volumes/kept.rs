@@ -2,7 +2,7 @@
 //!
 //! | task | its files pass to | they are deleted |
 //! |---|---|---|
-//! | a standalone task | the next task of its service | once the service and its tasks are gone; volumes only with `rm -v` or `--rm` |
+//! | a standalone task | the next task of its service | once the service and its tasks are gone; volumes only with `docker rm -v` or `--rm` |
 //! | a stack's task on the node of `skep up` | the next task of the same slot and service name | with the node's data |
 //! | any other, or a user's command | no task | with the task |
 //!
@@ -17,7 +17,7 @@ use sha2::{Digest, Sha256};
 use skep_api::{Assignment, DirSource, Error, Id, Service, standalone};
 use skep_runtime::{ImageListing, follow_image, list_image};
 
-use super::{DATA, Metadata, Volumes, anonymous_name, io_error, write_metadata};
+use super::{DATA, Metadata, VolumeInfo, Volumes, anonymous_name, io_error, write_metadata};
 
 /// How the name of a standalone task's keeper begins. The ID of its service follows.
 const STANDALONE: &str = "service-";
@@ -54,11 +54,11 @@ impl Keeper {
 }
 
 impl KeptMount {
-    /// The command that deletes the volume.
+    /// How to delete the volume.
     pub(super) fn remover(&self) -> String {
         match self.keeper.service() {
-            Some(service) => format!("skep rm --volumes {service}"),
-            None => "skep down --volumes".to_owned(),
+            Some(service) => format!("run `skep rm {service}` first"),
+            None => "`skep down --volumes` deletes both".to_owned(),
         }
     }
 }
@@ -161,11 +161,8 @@ impl Volumes {
         self.remove_where(|it| {
             it.is_temporary && it.kept.as_ref().is_some_and(|it| it.keeper.is_removed(services))
         });
-        let left = self.list().into_iter();
-        for name in left
-            .filter(|it| it.kept_for.is_some_and(|id| !services.contains(&id)))
-            .map(|it| it.name)
-        {
+        let is_left = |it: &VolumeInfo| it.kept_for.is_some_and(|id| !services.contains(&id));
+        for VolumeInfo { name, .. } in self.list().into_iter().filter(is_left) {
             let room = self.0.state.lock().check_room_for(&name).map_err(io::Error::other);
             let release = |it: &mut Metadata| {
                 (it.kept, it.anonymous_of) = (None, None);
@@ -260,7 +257,7 @@ mod tests {
         volumes.retain(&BTreeSet::new());
         volumes.retain_standalone(&[Id::from_u128(7)].into());
         let refusal = volumes.remove("first").await.unwrap_err().to_string();
-        assert!(refusal.contains("`skep rm --volumes 0000000000000000000000007`"), "{refusal}");
+        assert!(refusal.contains("`skep rm 0000000000000000000000007`"), "{refusal}");
 
         let mut next = task(2, "app.1", "");
         next.grant.labels.insert(standalone::LABEL.into(), "keep".into());

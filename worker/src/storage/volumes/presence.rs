@@ -48,10 +48,8 @@ impl Volumes {
         drop(users);
         for name in idle.iter().filter(|name| self.is_named(name) && self.is_on_disk(name)) {
             let volume = self.0.root.join(name);
-            let _ = fs::write(
-                volume.join(CONTENT_MARK),
-                if is_empty(&volume) { "" } else { HAS_FILES },
-            );
+            let content = if is_empty(&volume) { "" } else { HAS_FILES };
+            let _ = fs::write(volume.join(CONTENT_MARK), content);
         }
     }
 
@@ -251,6 +249,17 @@ mod tests {
             volumes.claim(task, &dirs, &StorageGrant::default()).unwrap();
             assert!(open().check_recorded(&grant).is_ok(), "{steps}: it was abandoned");
         }
+    }
+
+    #[test]
+    fn the_golden_marks_of_a_volume_are_read() {
+        let golden =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/golden/level-12.volume-marks");
+        let volume = tempfile::tempdir().unwrap();
+        fs::create_dir(volume.path().join(DATA)).unwrap();
+        fs::copy(golden.join("content.mark"), volume.path().join("content.mark")).unwrap();
+        assert!(!has_data(volume.path()));
+        assert!(read_metadata(&golden).is_temporary);
     }
 
     #[test]

@@ -291,7 +291,7 @@ mod tests {
         // Only a backup has an entry for the root.
         let mut backup = Vec::<u8>::new();
         set_mode(saved.path(), 0o751).and_then(|()| set_mode(&data, 0o1770)).unwrap();
-        FileTree::of_path(saved.path()).unwrap().back_up(&mut backup, &mut |_| ()).unwrap();
+        FileTree::of_path(saved.path()).unwrap().archive_completely(&mut backup).unwrap();
         for (archive, mode) in [(tar, 0o1770), (backup, 0o1751)] {
             volumes.restore("v", &grant, &mut &archive[..]).unwrap();
             assert_eq!(data.metadata().unwrap().mode() & 0o7777, mode);

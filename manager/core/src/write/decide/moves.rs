@@ -14,7 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Availability, Id, Node, NodeState, Service, ServiceSpec, Task, Time};
+use skep_api::{Availability, Id, Node, NodeState, Service, Slot, Task, TaskState, Time};
 
 use super::Pass;
 use super::candidate::Candidates;
@@ -22,6 +22,7 @@ use super::filter::Want;
 use crate::query::moves::{active, hostname};
 use crate::query::nodes::is_ready;
 use crate::query::stop::{self, is_restoring};
+use crate::query::tasks::runs_once;
 use crate::query::volumes::{SlotState, migrate};
 use crate::query::{binds, devices};
 use crate::state::{Change, Phase, View, VolumeMove};
@@ -163,14 +164,11 @@ pub(crate) fn must_change_node(view: &View, task: &Task, node: Id<Node>) -> bool
 }
 
 /// Why a connected `node` does not accept the first task of a new service.
-pub(crate) fn refusal(
-    view: &View,
-    (spec, task): (&ServiceSpec, &Task),
-    node: &Node,
-) -> Option<String> {
-    let (mut candidates, want) = (Candidates::new(view), Want::new(view, spec, task, &[]));
+pub(crate) fn refusal(view: &View, (new, slot): (&Service, Slot), node: &Node) -> Option<String> {
+    let want = Want::new(view, &new.spec, &Task::new(Id::from_u128(0), new, slot), &[]);
+    let mut candidates = Candidates::new(view);
     let at = candidates.find(node.id).filter(|_| node.status.state == NodeState::Ready)?;
-    candidates.begin(task.service, &want);
+    candidates.begin(new.id, &want);
     Some(want.explain(want.first_failure(&mut candidates, at, None)?, &[node]))
 }
 
@@ -198,6 +196,9 @@ pub(crate) fn obstacle(view: &View, moving: &VolumeMove, node: Id<Node>) -> Opti
         let is_first = seen.insert(service.id);
         if wanted.map_or(!is_first, |task| task.node == Some(node)) {
             continue;
+        }
+        if wanted.is_some_and(|it| it.status.state == TaskState::Running && runs_once(view, it)) {
+            return Some(format!("{name}: its task is running, and must not restart"));
         }
         // A task that has a node is replaced, and its successor may have other constraints.
         let mut successor = Task::new(Id::from_u128(0), service, *slot);

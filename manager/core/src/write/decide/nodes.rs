@@ -23,20 +23,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_api::{
-    Availability, Bytes, Compat, Generic, Id, NanoCpus, Node, NodeState, OrderBy, RestartCondition,
-    Service, ServiceSpec, Slot, Task, TaskCause, TaskError, TaskState, TaskStatus, Time,
+    Availability, Bytes, Compat, Generic, Id, NanoCpus, Node, NodeState, OrderBy, Service,
+    ServiceSpec, Slot, Task, TaskCause, TaskError, TaskState, TaskStatus, Time,
 };
 
 use super::SlotKey;
-use crate::query::tasks::stays;
+use crate::query::tasks::{runs_once, stays};
 use crate::query::{constraint, held};
 use crate::state::{Change, Pin, View};
 
 /// How long a node is down before its tasks are orphaned, as in Swarm.
 const DOWN_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// Ends the tasks of an unavailable node whose work a replacement could repeat. A lost node may have
-/// started a task without reporting that. A server is replaced, because its service must keep serving.
+/// Ends the tasks of an unavailable node that run once. A lost node may not have reported a start.
 pub(super) fn interrupted(view: &View, id: Id<Node>) -> Vec<Change> {
     if view.is_sound(id) || view.compat() != Compat::Skep {
         return Vec::new();
@@ -45,17 +44,13 @@ pub(super) fn interrupted(view: &View, id: Id<Node>) -> Vec<Change> {
         true => (TaskState::Assigned, LOST),
         false => (TaskState::Starting, DRAINED),
     };
-    let runs_once = |task: &&Task| {
-        let Some(spec) = view.spec_of(task) else { return false };
-        let is_published =
-            !spec.endpoint.ports.is_empty() || !view.declared_routes(task.service).is_empty();
-        spec.task.restart.condition == RestartCondition::None
-            && (spec.mode.is_job() || !is_published)
+    let ended = view.tasks_on(id).filter(|task| {
+        runs_once(view, task)
             && (earliest..=TaskState::Running).contains(&task.status.state)
             && (TaskState::Running..=TaskState::Complete).contains(&task.desired)
             && !(task.is_standing() || stays(view, task) || held::has(view, task))
-    };
-    view.tasks_on(id).filter(runs_once).map(|task| status(task, TaskState::Failed, words)).collect()
+    });
+    ended.map(|task| status(task, TaskState::Failed, words)).collect()
 }
 
 const LOST: Words = ("interrupted", "its node was lost, so its outcome is unknown");

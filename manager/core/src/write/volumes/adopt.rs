@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use skep_api::{Compat, Id, Mode, Node, Result, Service, Slot, StandardStreams, Task, standalone};
+use skep_api::{Compat, Id, Mode, Node, Result, Service, Slot, StandardStreams, standalone};
 
 use super::abandon::holder_name;
 use super::copies::Copies;
@@ -131,35 +131,23 @@ pub(super) fn admit_run(view: &View, service: &Service) -> Result<()> {
         return Ok(());
     }
     let slot = Slot::Number(u64::from(!spec.mode.is_job()));
-    let task = Task::new(Id::from_u128(0), service, slot);
     let volumes = sources(&Mounts::new(view, (service.id, slot), spec, &service.meta.stack));
     for Volume { name, node, .. } in &volumes {
         let host = holder_name(view, name, *node);
-        let move_it = format!("bring the volume with `skep volume move {name} NODE`");
-        let (reason, fix) = match view.node(*node) {
-            None if !standalone::is_marked(spec) => continue,
-            None => {
-                let abandon = format!("skep volume abandon --node {host} {name}");
-                (
-                    "that node was removed".to_owned(),
-                    format!("restore it, or start empty with `{abandon}`"),
-                )
-            }
-            Some(_) if *node != volumes[0].node => {
-                ("its other volumes are elsewhere".into(), move_it)
-            }
-            Some(it) if !all_hold(spec, it) => {
-                let there = format!("`skep run --constraint node.id=={node}`");
-                ("the task is bound to another node".into(), format!("use {there}, or {move_it}"))
-            }
-            Some(it) => match refusal(view, (spec, &task), it) {
-                Some(reason) => (reason, format!("let that node take the task, or {move_it}")),
-                None => continue,
-            },
+        let reason = match view.node(*node) {
+            None => standalone::is_marked(spec).then(|| "that node was removed".to_owned()),
+            Some(_) if *node != volumes[0].node => Some("its other volumes are elsewhere".into()),
+            Some(it) if !all_hold(spec, it) => Some("the task is bound to another node".into()),
+            Some(it) => refusal(view, (service, slot), it),
         };
-        let message =
-            format!("volume {name} is on node {host}, where the task cannot run: {reason}");
-        return Err(refused(message).hint(fix));
+        let Some(reason) = reason else { continue };
+        let fault = format!("volume {name} is on node {host}, where the task cannot run: {reason}");
+        return Err(refused(fault).hint(match view.node(*node) {
+            Some(_) => format!("run it there, or bring the data: `skep volume move {name} NODE`"),
+            None => {
+                format!("restore it, or give it up: `skep volume abandon --node {host} {name}`")
+            }
+        }));
     }
     Ok(())
 }

@@ -83,7 +83,7 @@ fn hard_links_and_sparse_files_are_restored_within_the_same_size() {
     sparse.set_len(2_000_000).unwrap();
     sparse.write_all_at(b"middle", 1_000_000).unwrap();
     let (original, mut bytes) = (FileTree::of_path(old.path()).unwrap(), Vec::new());
-    original.back_up(&mut bytes, &mut |warning| panic!("{warning}")).unwrap();
+    original.space().unwrap().back_up_live(None, &mut bytes, &mut |it| panic!("{it}")).unwrap();
 
     let volume = cap_std::fs::Dir::open_ambient_dir(&new, cap_std::ambient_authority()).unwrap();
     let space = Space::new(&volume, Some(Bytes::kib(256)), DiskReserve::Bytes(Bytes(0))).unwrap();

@@ -171,6 +171,15 @@ fn a_new_service_that_cannot_run_beside_the_volume_takes_it_along_or_waits() {
 }
 
 #[test]
+fn a_move_for_a_new_service_waits_for_a_job_that_must_not_restart() {
+    const JOB: &str = "rm db; svc job mode=job:1/1 volume=data restart=none";
+    let mut swarm = after(&format!("{JOB}; svc new volume=data constraint=node.hostname==n1"));
+    assert!(cause(&swarm).contains("job: its task is running, and must not restart"));
+    play(&mut swarm, "state job.0 complete; copy");
+    assert_eq!([place(&swarm, "job.0"), place(&swarm, "new.1")], ["n3", "n1"]);
+}
+
+#[test]
 fn global_services_and_slots_that_prefer_their_volume_do_not_wait() {
     for (script, slot) in [
         ("node n3 down; svc other volume=data label=skep.volume_affinity:preferred", "other.1"),
