@@ -172,7 +172,8 @@ impl Decoder<'_> {
         map: &mut Map<String, Value>,
     ) -> Result<(), ComposeError> {
         let file = text(map, "file");
-        let elsewhere = map.contains_key("content") || map.contains_key("environment");
+        let sources = ["content", "environment", crate::Secret::CONTENT];
+        let elsewhere = sources.iter().any(|key| map.contains_key(*key));
         if map.get("external") == Some(&Value::Bool(true)) || elsewhere {
             return Ok(());
         }
