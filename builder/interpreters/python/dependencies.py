@@ -71,7 +71,7 @@ def install_either(project: Path, manifest: str, fallback: str, deps: Path, impo
 
 def install(project: Path, manifest: str, deps: Path, imports: list[str]) -> list[str]:
     """Returns the warnings."""
-    omitted, warnings = resolve_groups(project, manifest, deps) if manifest else (wheels.Omitted(), [])
+    omitted, warnings = resolve_groups(project, manifest, deps, groups.wanted(project)) if manifest else (wheels.Omitted(), [])
     substitutes.offer(deps, omitted)
     adaptations.add_stand_ins(deps)
     add_metadata(deps, omitted)
@@ -83,18 +83,20 @@ def text_of(file: Path) -> str:
     return file.read_text("utf-8", "replace") if file.exists() else ""
 
 
-def resolve_groups(project: Path, manifest: str, deps: Path) -> tuple[wheels.Omitted, list[str]]:
-    """An app may work without the groups of a Dockerfile, whose tools often need Linux."""
-    main, whole = (groups.options(project, manifest, lines) for lines in ([], groups.wanted(project)))
+def resolve_groups(project: Path, manifest: str, deps: Path, lines: list[str]) -> tuple[wheels.Omitted, list[str]]:
+    """An app works without a Dockerfile's groups for development, whose tools often need Linux. They are left out first."""
+    tools = [it for it in lines if it.rpartition(" ")[2] in groups.DEVELOPMENT]
+    main, whole = (groups.options(project, manifest, it) for it in ([], lines))
     try:
         return resolve(project, manifest, deps, whole)
     except SystemExit as failure:
         if whole == main or NO_FALLBACK.search(str(failure)):
             raise
-        progress(f"{failure}\n  Installing only the main dependencies instead")
+        progress(f"{failure}\n  Installing fewer groups and extras instead")
         shutil.rmtree(deps, ignore_errors=True)
-    omitted, warnings = resolve(project, manifest, deps, main)
-    return omitted, [f"the groups and extras of {manifest} could not be installed, so the image has only its main dependencies", *warnings]
+    omitted, warnings = resolve_groups(project, manifest, deps, [it for it in lines if tools and it not in tools])
+    text = f"{manifest} could be installed only without these: {', '.join(tools or lines)}"
+    return omitted, [text if tools else danger("no-extras", text), *warnings]
 
 
 def resolve(project: Path, manifest: str, deps: Path, options: list[str]) -> tuple[wheels.Omitted, list[str]]:

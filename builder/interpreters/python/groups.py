@@ -8,6 +8,8 @@ from indexes import Table, read_toml
 
 # Each line is `group NAME`, `extra NAME`, `default-groups`, `all-groups` or `all-extras`.
 FILE = "Dockerfile.groups.txt"
+# The last words of the lines that select only a developer's tools.
+DEVELOPMENT = {"all-groups", "default-groups", "dev", "development", "doc", "docs", "lint", "test", "testing", "tests", "typing"}
 # Prints the requirements of a Poetry project without a lock file. Its build backend would also need the README.
 POETRY_REQUIREMENTS = """
 from pathlib import Path

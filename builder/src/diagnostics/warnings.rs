@@ -48,6 +48,10 @@ effects! {
     Data UNDELETED = "the image has the files that the line would delete, and may publish them",
         fix "delete them with a plain `rm`, or in the build script";
     Data UNPROTECTED = "the files that it should protect or leave out are public", fix "correct that, or remove the rule";
+    Data UNGUARDED = "the app runs without those variables or checks, and may admit any client",
+        fix "set the variables in the service, make the checks in the app, and remove the setting";
+    Data NO_WORKER = "the Worker does not run, and the files that it guards may be public",
+        fix "correct `main` or build that file, or name the app with a build target such as `js:worker.ts` or `static:public`";
     Data LOCAL_DATABASE = "everyone who can read the image gets this machine's data",
         fix "list it in .dockerignore, or confirm it there with `!PATH`";
     /// For a service whose last image was built from its Dockerfile.
@@ -70,6 +74,8 @@ effects! {
     Step OMITTED = "the image lacks what that step provides", fix "correct the step, or do it before the build and remove it";
     Step UNINSTALLED = "the app lacks what that script provides",
         fix "install the packages before the build, or move its commands to the script `build`";
+    Step NO_RELEASE = "the app starts without that step", fix "add a migration service with that name and command, or remove the line";
+    Step NO_SETUP = "the app lacks that set-up, which may be its login", fix "";
     Step UNAPPLIED_RULE = "requests pass without that rule, and its commands do not run", fix "do that in the app, and remove the option";
 
     /// For a Dockerfile that should apply, and cannot.
@@ -136,6 +142,7 @@ pub(crate) fn of_script(line: &str) -> Option<(&str, &str, Effect)> {
     let (file, effect) = match kind {
         "omitted" => ("package.json", OMITTED),
         "no-metadata" => ("tsconfig.json", NO_METADATA),
+        "no-extras" => ("the dependencies", OMITTED),
         "unlocked" => ("the dependencies", UNLOCKED),
         "public-source" => ("the dependencies", PUBLIC_SOURCE),
         _ => return None,
@@ -197,11 +204,9 @@ skep_api::warnings! {
     note unused_rule(problem) = "{problem}";
     note second_wrangler_file(first) = "the file is not used, because {first} comes first";
     note invalid_wrangler_file(reason, kind) = "the file is invalid ({reason}), so its settings do not apply; building: {kind}";
-    note missing_main(key, kind) = "`{key}` is not a script of the project; building: {kind}";
     note unapplied_key(key, detail) = "`{key}` does not apply in Skep{detail}";
     note not_a_mapping(key) = "`{key}` is not used, because it is not a mapping";
     note invalid_bindings(key) = "`{key}` must list entries with a `binding` of letters, digits and `_`";
-    note outside_migrations(key, directory) = "`{key}` has migrations in {directory}, which is not in the project";
     note invalid_cron(key, cron) = "`{key}` has {cron}, which does not run; write five fields, without `L`, `W` or `#`, such as `30 2 * * MON`";
     note unscheduled_cron(command, schedule) = "the cron trigger runs only in a job with the command {command} and `x-skep.schedule: \"{schedule}\"`";
 

@@ -119,7 +119,7 @@ pub(super) fn is_output(facts: &Facts, file: &str) -> bool {
 }
 
 /// The program of this name, which the build script may have to write first.
-fn program_of(facts: &Facts, name: &str) -> Option<String> {
+pub(super) fn program_of(facts: &Facts, name: &str) -> Option<String> {
     let name = name.trim_start_matches("./");
     if name.split('/').any(|part| matches!(part, "" | "..")) {
         return None;

@@ -335,7 +335,9 @@ fn module(project: &Project<'_>) -> String {
 }
 
 fn may_be_site(project: &Project<'_>) -> bool {
-    project.target().is_none() && !is_python(project.facts) && !project.facts.package.has_server()
+    let facts = project.facts;
+    let is_worker = project.wrangler.as_ref().is_some_and(|it| it.has_worker_with_assets(facts));
+    project.target().is_none() && !is_python(facts) && !facts.package.has_server() && !is_worker
 }
 
 fn is_python(facts: &Facts) -> bool {

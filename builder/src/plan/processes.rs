@@ -7,6 +7,7 @@
 //! | one that is named like a worker, or is the project's only program | a service with that command |
 //! | any other, which may be a one-off task such as `reset` | a warning |
 
+use super::follow::is_among;
 use super::javascript::{self, Options};
 use super::kind::{App, Kind};
 use super::launch::{self, Server, Step};
@@ -22,6 +23,11 @@ pub(super) const WORKER: &str = "worker";
 /// A name that ends in one of these words, or has it as a part, stands for a program that keeps running.
 pub(super) const WORKER_WORDS: [&str; 7] =
     [WORKER, "clock", "scheduler", "consumer", "queue", "beat", "bot"];
+
+/// The options, settings and hooks of a server, and the wrappers, that check clients or supply variables.
+const GUARDS: &str = "--ca-certs --cert-reqs --ssl-ca --ssl-ca-certs --ssl-cert-reqs --verify-mode \
+    ca_certs cert_reqs raw_env ssl_context on_starting when_ready pre_fork post_fork post_worker_init pre_request \
+    aws-vault berglas chamber doppler envconsul infisical op sops";
 
 #[derive(Default)]
 pub(super) struct Processes {
@@ -150,7 +156,11 @@ impl Processes {
                 _ if start.is_some_and(|it| it.is_generated) => continue,
                 _ => "does not run, because no service has its name or command".to_owned(),
             };
-            report.unknown(origin, format!("`{name}` {text}"), warnings::SKIPPED);
+            // A service with a command of its own does not use the Procfile.
+            let is_used = !services.is_empty() && start.is_none_or(|it| it.is_assumed);
+            let is_needed = is_used && *role == Role::Migration;
+            let effect = if is_needed { warnings::NO_RELEASE } else { warnings::SKIPPED };
+            report.unknown(origin, format!("`{name}` {text}"), effect);
         }
         self.worker.iter().flat_map(|it| &it.crons).for_each(|it| it.compare(services, report));
         for Variable { name, origin, .. } in &self.variables {
@@ -243,10 +253,14 @@ pub(super) fn options(project: &Project<'_>, kind: &Kind, report: &mut Report) -
 pub(super) fn list_unused(options: &[String], origin: &Origin, report: &mut Report) {
     let verb = if options.len() == 1 { "has" } else { "have" };
     if !options.is_empty() {
-        report.list(
-            origin,
-            format!("`{}` {verb} no effect in Skep", options.join("`, `")),
-            warnings::UNUSED_OPTION,
-        );
+        let text = format!("`{}` {verb} no effect in Skep", options.join("`, `"));
+        let guards = options.iter().any(|it| is_guard(it));
+        let effect = if guards { warnings::UNGUARDED } else { warnings::UNUSED_OPTION };
+        report.list(origin, text, effect);
     }
+}
+
+/// A file's setting has the form `FILE:NAME`.
+pub(super) fn is_guard(name: &str) -> bool {
+    is_among(GUARDS, name.rsplit(':').next().unwrap_or(name))
 }

@@ -20,7 +20,7 @@ use std::path::Path;
 use skep_api::OrderBy;
 
 use super::kind::App;
-use super::{launch, python_program, requirements};
+use super::{launch, processes, python_program, requirements};
 use crate::diagnostics::{Error, Origin, Result};
 use crate::facts::Facts;
 use crate::formats::python::binds;
@@ -125,7 +125,8 @@ fn command_line(facts: &Facts, line: &str) -> Option<Entry> {
         && module_file(facts, "", line).is_none_or(|_| find_app(facts, "", line).is_none());
     let is_line = line.split([':', '(']).next()?.contains(' ') && !facts.has_file(line);
     let server = (is_script || is_line).then(|| launch::server(facts, "", line))?.ok()?;
-    let is_plain = launch::steps(facts, "", line).is_ok_and(|steps| steps.len() == 1);
+    let is_plain = launch::steps(facts, "", line).is_ok_and(|steps| steps.len() == 1)
+        && !server.unused.iter().any(|it| processes::is_guard(it));
     match server.app {
         App::Python(entry) if is_plain && server.variables.is_empty() => Some(entry),
         _ => None,
@@ -177,6 +178,10 @@ pub(super) fn source_paths(facts: &Facts) -> impl Iterator<Item = &Path> {
 pub(super) fn starts_server(facts: &Facts, file: &str) -> bool {
     let text = facts.text(file).unwrap_or_default();
     has_server_call(&text) && SERVER_PACKAGES.iter().any(|name| text.contains(name))
+}
+
+pub(super) fn has_server_package(facts: &Facts) -> bool {
+    sources(facts).any(|text| SERVER_PACKAGES.iter().any(|name| text.contains(name)))
 }
 
 pub(super) fn has_server_call(text: &str) -> bool {

@@ -1,11 +1,15 @@
 //! What a command line means for a Python project: the app that a server would load, or a command
 //! that a task can run.
 
+use std::collections::BTreeSet;
+
+use super::follow::is_among;
 use super::kind::App;
 use super::launch::{self, Server, Step, value};
 use super::python::{self, Entry};
-use super::{python_program, requirements};
+use super::{processes, python_program, requirements};
 use crate::facts::Facts;
+use crate::formats::python::statements;
 
 /// Skep takes their place. Their first plain argument is the app.
 pub(super) const SERVERS: [&str; 6] =
@@ -27,22 +31,8 @@ const DIRECTORY_OPTIONS: [&str; 4] = ["--pythonpath", "--chdir", "--app-dir", "-
 const GUNICORN_SETTINGS: &str = "gunicorn.conf.py";
 const FACTORY_OPTIONS: [&str; 2] = ["--factory", "--call"];
 /// Skep chooses the address, finds the protocol from the app's signature, and keeps its output.
-const REPLACED_OPTIONS: [&str; 14] = [
-    "--bind",
-    "--error-logfile",
-    "--host",
-    "--interface",
-    "--listen",
-    "--log-file",
-    "--noreload",
-    "--port",
-    "--reload",
-    "--worker-class",
-    "-b",
-    "-h",
-    "-k",
-    "-p",
-];
+const REPLACED_OPTIONS: &str = "--bind --error-logfile --host --interface --listen --log-file \
+    --noreload --port --reload --worker-class -b -h -k -p";
 const WORKERS_OPTIONS: [&str; 2] = ["--workers", "-w"];
 /// Only gunicorn has these.
 const TIMEOUT_OPTIONS: [&str; 2] = ["--timeout", "-t"];
@@ -103,12 +93,9 @@ pub(super) fn served(facts: &Facts, step: &Step) -> Option<Result<Server, String
     let server = match (form, words.as_slice()) {
         (Form::Script | Form::Module, [name, rest @ ..]) if SERVERS.contains(name) => {
             from_arguments(facts, step, rest).map(|mut server| {
-                let is_named =
-                    rest.iter().any(|it| it.starts_with("-c") || it.starts_with("--config"));
-                let has_default = facts.has_file(format!("{}{GUNICORN_SETTINGS}", step.directory));
-                if *name == "gunicorn" && has_default && !is_named {
-                    server.unused.push(GUNICORN_SETTINGS.to_owned());
-                }
+                let named = launch::option(rest, "-c --config");
+                let file = named.or((*name == "gunicorn").then_some(GUNICORN_SETTINGS));
+                server.unused.extend(file.and_then(|it| unused_settings(facts, step, it)));
                 Server { is_dedicated: true, ..server }
             })
         }
@@ -128,9 +115,12 @@ pub(super) fn served(facts: &Facts, step: &Step) -> Option<Result<Server, String
         (Form::File, [file, "runserver", rest @ ..]) => runserver(facts, step, file, rest),
         (Form::File | Form::Module, [name, rest @ ..]) => {
             let target = name.strip_prefix("/app/").unwrap_or(name);
-            if starts_server(facts, &step.directory, form, target) {
-                let found = python::detect_in(facts, step.directory.clone(), Some(target));
-                return Some(launched(facts, step, found.ok().flatten().and_then(|it| it.0.app)));
+            let found = python::detect_in(facts, step.directory.clone(), Some(target));
+            let found = found.ok().flatten().map(|it| it.0);
+            let builds = found.as_ref().is_some_and(|it| python_program::builds_app(facts, it));
+            let sets_up = builds && python::has_server_package(facts);
+            if sets_up || starts_server(facts, &step.directory, form, target) {
+                return Some(launched(facts, step, found.and_then(|it| it.app)));
             }
             from_target(facts, &step.directory, Some(target), rest, &[]).map(|mut server| {
                 server.skipped = Some(format!("the `__main__` block of {name}"));
@@ -148,6 +138,21 @@ pub(super) fn served(facts: &Facts, step: &Step) -> Option<Result<Server, String
         _ => return None,
     };
     Some(server.map(|server| Server { unused: [unused, server.unused].concat(), ..server }))
+}
+
+/// A server's file of settings, with those in it that guard the app.
+fn unused_settings(facts: &Facts, step: &Step, name: &str) -> Option<String> {
+    let module = name.strip_prefix("python:").map(|it| it.replace('.', "/") + ".py");
+    let file = launch::in_project(&step.directory, module.as_deref().unwrap_or(name));
+    // A Dockerfile may have copied it elsewhere.
+    let moved = |(_, last): (_, &str)| facts.text(facts.paths().find(|it| it.ends_with(last))?);
+    let mut all = statements(&facts.text(file).or_else(|| moved(name.rsplit_once('/')?))?);
+    all.retain(|it| !python_program::only_reports(&it.code) && !it.code.ends_with("None"));
+    let firsts = all.iter().filter_map(|it| it.code.split([' ', '=', '.']).next());
+    let names = BTreeSet::from_iter(firsts.chain(all.iter().map(|it| it.block.as_str())));
+    let guards = names.into_iter().filter(|it| processes::is_guard(it));
+    let text = guards.fold(name.to_owned(), |text, it| format!("{text}:{it}"));
+    (text != name || name == GUNICORN_SETTINGS).then_some(text)
 }
 
 /// Django's own server also serves the static files.
@@ -254,7 +259,7 @@ fn from_target(
 
 fn unused_options(arguments: &[&str], used: &[&str]) -> Vec<String> {
     let mut names = launch::option_names(arguments.iter().copied());
-    names.retain(|name| !REPLACED_OPTIONS.iter().chain(used).any(|known| known == name));
+    names.retain(|name| !is_among(REPLACED_OPTIONS, name) && !used.contains(&name.as_str()));
     names
 }
 

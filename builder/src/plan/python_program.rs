@@ -6,8 +6,9 @@
 //! | starts the server whenever it is imported | runs the program |
 //! | only starts the server, or the app is in `wsgi.py` or `asgi.py` | imports the app |
 //! | adds routes, or only creates its tables | runs the program, if it knows the command |
+//! | does other work with the app, and none of it is [`UNSUITED`] | the same |
 //! | does other work in a function, with the app of a factory and without `debug=True` | the same |
-//! | does other work, which may be only for development | imports the app, and warns |
+//! | does other work, which may be only for development | imports the app, and warns; work with the app stops the build |
 
 use std::collections::BTreeSet;
 
@@ -36,32 +37,12 @@ const ROUTE_CALLS: [&str; 12] = [
 /// A function with such a name adds routes to the app that it gets, and so does importing such a module.
 const ROUTE_WORDS: [&str; 4] = ["blueprint", "register", "routes", "views"];
 /// A statement that begins with one of these does not change the app.
-const IDLE_STARTS: [&str; 24] = [
-    "\"",
-    "@",
-    "app.debug",
-    "async ",
-    "def ",
-    "elif ",
-    "else",
-    "except",
-    "exit(",
-    "finally",
-    "for ",
-    "from ",
-    "global ",
-    "if ",
-    "import ",
-    "log",
-    "parser.",
-    "pass",
-    "print(",
-    "raise ",
-    "return",
-    "sys.",
-    "try",
-    "with ",
-];
+const IDLE_STARTS: &str = "@|app.debug|async |def |elif |else:|except |except:|exit(|finally:|for |\
+    from |global |if |import |parser.|raise |return|sys.|try:|with ";
+/// The starts of a docstring, and of the statements that only write to a log.
+const REPORTS: &str = "\"|app.logger.|log.|log(|logg|print(|server.log.|worker.log.";
+/// Skep does not choose to run a program with these, which debug, delete data or listen on their own sockets.
+const UNSUITED: [&str; 4] = [".drop_all(", "Debug", "Server((", "socketio.run("];
 /// These run a server that another statement has created.
 const SERVING_CALLS: [&str; 4] = [".serve(", ".serve_forever(", ".server_close(", "server.run("];
 /// A program with one of these may need arguments before it starts its server.
@@ -73,6 +54,8 @@ struct Work {
     origin: Origin,
     /// The command that does it, if the app needs that.
     launcher: Option<Vec<String>>,
+    /// The app's own program does it with the app.
+    sets_up: bool,
 }
 
 /// Has the program run, if the app is incomplete without it.
@@ -103,7 +86,7 @@ fn unguarded_program(facts: &Facts, entry: &Entry) -> Option<Vec<String>> {
 /// Whether the program in the app's own file must run for the app to be complete.
 pub(super) fn builds_app(facts: &Facts, entry: &Entry) -> bool {
     let file = entry.file(facts).unwrap_or_default();
-    Program::read(facts, entry, &file).is_some_and(|program| program.builds_app())
+    Program::read(facts, entry, &file).is_some_and(|it| it.builds_app() || it.set_up().is_some())
 }
 
 /// `origin` is that of the entry. A Procfile or a target that names the app leaves no doubt.
@@ -120,14 +103,10 @@ pub(super) fn warn(
     };
     let work = is_found.then(|| skipped_work(facts, entry, target)).flatten();
     if let (Some(work), Some(app)) = (work, &entry.app) {
-        report.unknown(
-            &work.origin,
-            format!(
-                "this line does not run, because Skep imports `{app}` and serves that; if the app \
-                 needs it, make the program's command the build's target, and otherwise `{app}`"
-            ),
-            warnings::SKIPPED,
-        );
+        let fact = format!("this line does not run, because Skep imports `{app}` and serves that");
+        let fix = format!("set the target to the program's command, or to `{app}` to skip that");
+        let effect = if work.sets_up { warnings::NO_SETUP } else { warnings::SKIPPED };
+        report.unknown(&work.origin, fact, effect.with_fix(fix));
     }
 }
 
@@ -143,11 +122,16 @@ fn skipped_work(facts: &Facts, entry: &Entry, target: Option<&str>) -> Option<Wo
     let others = others.filter(|file| target.is_none() && *file != own);
     let found = [own.as_str()].into_iter().chain(others).filter_map(|file| {
         let program = Program::read(facts, entry, file)?;
-        let origin = Origin::line(file, program.work().next()?.line);
-        let is_needed = program.builds_app() && !program.may_need_arguments();
-        Some(Work { origin, launcher: is_needed.then(|| program.command(facts, entry)).flatten() })
+        let set_up = program.set_up();
+        let origin = Origin::line(file, set_up.or_else(|| program.work().next())?.line);
+        let is_suited = !program.work().any(is_unsuited);
+        let is_needed = program.builds_app() || (set_up.is_some() && is_suited);
+        let runs = is_needed && !program.may_need_arguments();
+        let launcher = runs.then(|| program.command(facts, entry)).flatten();
+        let sets_up = set_up.is_some() && (program.has_app || is_usual(file));
+        Some(Work { origin, launcher, sets_up })
     });
-    found.min_by_key(|work| work.launcher.is_none())
+    found.min_by_key(|work| (work.launcher.is_none(), !work.sets_up))
 }
 
 /// A file that starts a server for the app.
@@ -193,6 +177,17 @@ impl<'a> Program<'a> {
         skipped.filter(move |it| adds_routes(&it.code) || !self.is_idle(&it.code))
     }
 
+    /// The first of them that names the app.
+    fn set_up(&self) -> Option<&Statement> {
+        self.work().find(|it| self.names_app(&it.code) && !is_unsuited(it))
+    }
+
+    /// Other than to read its settings.
+    fn names_app(&self, code: &str) -> bool {
+        let rest = code.replace("app.config", "");
+        code.starts_with("app.") || has_word(&rest, "app") || has_word(&rest, self.name)
+    }
+
     /// Adds the file's functions that the blocks call, except the factory.
     fn with_callees<'s>(&'s self, mut blocks: BTreeSet<&'s str>) -> BTreeSet<&'s str> {
         loop {
@@ -219,7 +214,7 @@ impl<'a> Program<'a> {
         let is_name = |it: &str| it.chars().all(|c| c.is_alphanumeric() || "_,: ".contains(c));
         let value =
             code.split_once('=').filter(|(target, _)| is_name(target)).map(|it| it.1.trim());
-        if python::has_server_call(code) || code.contains("Config(") {
+        if python::has_server_call(code) || code.contains(".Config(") || code.contains(" Config(") {
             return !wraps_app(code);
         }
         match value {
@@ -228,7 +223,10 @@ impl<'a> Program<'a> {
             }
             Some(value) => !has_word(value, "app"),
             None => {
-                IDLE_STARTS.iter().any(|start| code.starts_with(start))
+                // A block's body may follow on the same line.
+                let body = code.split_once(": ").unwrap_or_default().1;
+                (IDLE_STARTS.split('|').any(|it| code.starts_with(it)) && !self.names_app(body))
+                    || only_reports(code)
                     || SERVING_CALLS.iter().any(|call| code.contains(call))
                     || !self.functions_in(code).is_empty()
             }
@@ -278,6 +276,14 @@ impl<'a> Program<'a> {
         let files = python::source_paths(facts).filter_map(|path| path.to_str());
         command_of(files.filter(|file| is_usual(file)).find(calls_it)?, root)
     }
+}
+
+pub(super) fn only_reports(code: &str) -> bool {
+    code == "pass" || REPORTS.split('|').any(|start| code.starts_with(start))
+}
+
+fn is_unsuited(statement: &Statement) -> bool {
+    UNSUITED.iter().any(|sign| statement.code.contains(sign))
 }
 
 fn adds_routes(code: &str) -> bool {

@@ -29,7 +29,7 @@ pub(super) fn check(
 ) {
     let facts = project.facts;
     if let Some(wrangler) = &project.wrangler {
-        wrangler.check(facts, kind, report);
+        wrangler.check(project, kind, report);
     }
     if let Ok(Some(wash)) = Wash::find(facts) {
         wash.check(facts, !project.request.services.is_empty(), report);

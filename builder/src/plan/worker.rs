@@ -186,17 +186,20 @@ impl<'a> Reader<'a> {
             self.report.choose("binding", format!("{binding}: the store {store}"), &origin);
             let directory = &entry["migrations_dir"];
             if !directory.is_null() && inside(directory).is_none() {
-                self.warn(&["d1_databases"], |key| warnings::outside_migrations(key, directory));
+                let text = format!("the migrations in {directory} are not in the project");
+                let fix = "move them into the project, and correct `migrations_dir`".to_owned();
+                self.report.list(&origin, text, warnings::UNMIGRATED.with_fix(fix));
             }
             if !entry["migrations_pattern"].is_null() {
                 self.warn(&["d1_databases", "migrations_pattern"], |key| {
                     warnings::unapplied_key(key, "")
                 });
             }
+            let migrations = inside(directory).or(directory.as_str().map(str::to_owned));
             databases.push(json!({
                 "binding": binding,
                 "store": store,
-                "migrations": inside(directory).as_deref().unwrap_or("migrations"),
+                "migrations": migrations.as_deref().unwrap_or("migrations"),
                 "table": entry["migrations_table"].as_str().unwrap_or("d1_migrations"),
             }));
             self.worker.stores.push(store);

@@ -11,11 +11,13 @@
 
 use serde_json::Value;
 
-use super::javascript;
+use super::javascript::{self, program_of};
 use super::kind::{App, Kind};
 use super::processes::Variable;
+use super::project::Project;
 use super::site::{Fallback, Site};
 use super::worker::{self, NOT_FOUND_HANDLINGS, Worker};
+use super::{follow, framework, guesses};
 use crate::diagnostics::{Error, Origin, Report, warnings};
 use crate::facts::Facts;
 use crate::formats::document::{Document, Invalid};
@@ -23,26 +25,9 @@ use crate::formats::package::Package;
 
 /// Wrangler uses the first that exists.
 pub(super) const FILES: [&str; 3] = ["wrangler.json", "wrangler.jsonc", "wrangler.toml"];
-const WITHOUT_EFFECT: [&str; 18] = [
-    "$schema",
-    "account_id",
-    "compatibility_date",
-    "compatibility_flags",
-    "dev",
-    "keep_names",
-    "keep_vars",
-    "logpush",
-    "minify",
-    "name",
-    "node_compat",
-    "observability",
-    "placement",
-    "preview_urls",
-    "send_metrics",
-    "upload_source_maps",
-    "usage_model",
-    "workers_dev",
-];
+const WITHOUT_EFFECT: &str = "$schema account_id compatibility_date compatibility_flags dev \
+    keep_names keep_vars logpush minify name node_compat observability placement preview_urls \
+    send_metrics upload_source_maps usage_model workers_dev";
 const SITE_KEYS: [&[&str]; 3] =
     [&["assets", "directory"], &["pages_build_output_dir"], &["site", "bucket"]];
 const NOT_FOUND: &str = "not_found_handling";
@@ -79,7 +64,7 @@ impl Wrangler {
             .hint("correct it, or remove it if the project is not for Cloudflare"))
     }
 
-    /// The existing file that `main` names.
+    /// The file that `main` names, which the build script may have to write first.
     pub(super) fn main(&self, facts: &Facts) -> Option<(String, Origin)> {
         let Ok(document) = &self.document else {
             // A mistake elsewhere in the file does not hide that the project is a Worker.
@@ -90,8 +75,16 @@ impl Wrangler {
                 Some((javascript::source_of(facts, value)?, Origin::line(self.name, number)))
             });
         };
-        let file = javascript::source_of(facts, document.value["main"].as_str()?)?;
-        Some((file, document.origin(&["main"])))
+        let name = document.value["main"].as_str()?;
+        // A framework's own server takes the place of the Worker that its adapter writes.
+        let built = || framework::find(facts).is_none().then(|| program_of(facts, name))?;
+        Some((javascript::source_of(facts, name).or_else(built)?, document.origin(&["main"])))
+    }
+
+    /// Whether the project's pages belong behind its Worker.
+    pub(super) fn has_worker_with_assets(&self, facts: &Facts) -> bool {
+        let has_assets = |it: &Document| it.value["assets"]["directory"].is_string();
+        self.document.as_ref().is_ok_and(has_assets) && self.main(facts).is_some()
     }
 
     /// The site of a project that has no Worker.
@@ -126,7 +119,8 @@ impl Wrangler {
     }
 
     /// Names each setting that `kind` does not follow.
-    pub(super) fn check(&self, facts: &Facts, kind: &Kind, report: &mut Report) {
+    pub(super) fn check(&self, project: &Project<'_>, kind: &Kind, report: &mut Report) {
+        let facts = project.facts;
         for other in FILES.into_iter().filter(|name| *name != self.name && facts.has_file(name)) {
             report.warn(&Origin::file(other), warnings::second_wrangler_file(self.name));
         }
@@ -140,14 +134,19 @@ impl Wrangler {
         let site = self.site(&facts.package).map(|(site, _)| site);
         let is_worker = self.worker(kind, report).is_some();
         let is_site = matches!(kind, Kind::Site(own) if Some(own) == site.as_ref());
+        let is_open = |app| !guesses::is_declared(project, app) && framework::find(facts).is_none();
+        let is_stray = matches!(kind, Kind::App(app @ App::JavaScript(_)) if is_open(app));
+        let is_guessed = project.target().is_none() && (is_stray || matches!(kind, Kind::Site(_)));
         for (key, value) in document.value.as_object().into_iter().flatten() {
             let mut warn = |keys: &[&str], note| report.warn(&document.origin(keys), note);
             let members = value.as_object().into_iter().flatten();
             match (key.as_str(), kind) {
                 ("main", Kind::App(app)) if Some(app) == main.as_ref() => {}
-                ("main", _) if main.is_some() => warn(&[key], warnings::unused_key(key, kind)),
                 ("main", _) => {
-                    warn(&[key], warnings::missing_main(key, kind));
+                    let fact = if main.is_some() { "used" } else { "a script of the project" };
+                    let text = format!("`main` is not {fact}; building: {kind}");
+                    let effect = if is_guessed { warnings::NO_WORKER } else { warnings::STATED };
+                    report.list(&document.origin(&[key]), text, effect);
                 }
                 _ if is_worker && worker::SETTINGS.contains(&key.as_str()) => {}
                 ("assets" | "site" | "pages_build_output_dir", _) if is_site => members
@@ -155,7 +154,7 @@ impl Wrangler {
                     .for_each(|(name, _)| {
                         warn(&[key, name], warnings::unapplied_key(format!("{key}.{name}"), ""))
                     }),
-                _ if WITHOUT_EFFECT.contains(&key.as_str()) => {
+                _ if follow::is_among(WITHOUT_EFFECT, key) => {
                     report.choose("no effect", key, &document.origin(&[key]));
                 }
                 _ => warn(&[key], warnings::unapplied_key(key, consequence(key, value))),

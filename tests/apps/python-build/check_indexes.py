@@ -37,7 +37,7 @@ def install(case):
     indexes.of_machine.cache_clear()
     sources.OWN.clear()
     try:
-        _, warnings = dependencies.resolve_groups(project, manifest, directory / "deps")
+        _, warnings = dependencies.resolve_groups(project, manifest, directory / "deps", [])
     except SystemExit as failure:
         return "" if re.search("No solution found|Multiple `--index-url`|run `pdm lock`", str(failure)) else "an error", [str(failure)]
     return cases.origins(directory / "deps"), warnings

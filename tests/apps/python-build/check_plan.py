@@ -47,9 +47,9 @@ def plan(setting: str) -> str:
     return Path("out/plan.txt").read_text()
 
 
-def install() -> str:
+def install(manifest: str = "requirements.txt", *lines: str) -> str:
     shutil.rmtree("out")
-    return "\n".join(dependencies.resolve_groups(PROJECT, "requirements.txt", Path("out/deps").resolve())[1])
+    return "\n".join(dependencies.resolve_groups(PROJECT, manifest, Path("out/deps").resolve(), list(lines))[1])
 
 
 def expect(text: str, *parts: str) -> None:
@@ -103,6 +103,13 @@ with tarfile.open(PROJECT / "plain-1.tar.gz", "w:gz") as packed:
 (PROJECT / "requirements.txt").write_text("./local\nplain\nfast==1")
 expect(plan(""), "not judged\t./local: ", "not judged\tplain: ", "compile\tmsgspec 0.20.99")
 assert not (PROJECT / "ran").exists()
+
+# Only the groups for development are left out without stopping the build.
+lists = "[project.optional-dependencies]\nlogin = ['helper']\ngone = ['absent']\n[dependency-groups]\ndev = ['absent']"
+(PROJECT / "pyproject.toml").write_text(f"[project]\nname = 'shop'\nversion = '1'\ndependencies = []\n{lists}")
+assert install("pyproject.toml", "extra login", "default-groups") == "pyproject.toml could be installed only without these: default-groups"
+assert Path("out/deps/helper.py").exists()
+expect(install("pyproject.toml", "extra gone", "default-groups"), "no-extras\tpyproject.toml could be installed only without these: extra gone")
 
 # Only a line that follows the question answers it.
 for early, answer, is_accepted in ((b"\n", b"y\n", True), (b"y\n", b"\n", False)):

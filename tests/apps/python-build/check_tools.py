@@ -89,7 +89,7 @@ for number, setting in enumerate([
 ]):  # fmt: skip
     use(**setting)
     assert b"tomli" in network.fetch(INDEX), setting
-    dependencies.resolve_groups(scripts.WORK, "requirements.txt", scripts.ROOT / f"deps-{number}")
+    dependencies.resolve_groups(scripts.WORK, "requirements.txt", scripts.ROOT / f"deps-{number}", [])
     assert (scripts.ROOT / f"deps-{number}/tomli-2.0.2.dist-info").is_dir(), setting
 
 refusal = subprocess.run([network.python_with_pip(), "-c", "import tools; tools.install('t', tools.TOMLI)"], capture_output=True)

@@ -150,6 +150,12 @@ pub(super) fn is_file(files: &Files, path: &Path) -> bool {
     files.get(path).is_some_and(|source| *source != Source::Directory)
 }
 
+/// Whether copying `source`, which may be a URL, would replace a file.
+pub(super) fn replaces(files: &Files, source: &str, to: &Path) -> bool {
+    let name = source.split('?').next().and_then(|it| it.rsplit('/').next());
+    is_file(files, to) || is_file(files, &to.join(name.unwrap_or_default()))
+}
+
 /// The entries in `directory`, and its own, by their relative paths.
 pub(crate) fn below<'a>(
     files: &'a Files,

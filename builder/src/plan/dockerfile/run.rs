@@ -154,9 +154,8 @@ pub(super) fn follow(
         is_guarded &= step.is_chained;
         run.id.1 += 1;
         let is_known = *is_certain && !is_guarded && step.words.iter().all(|it| !it.is_expanded);
-        let is_system = |it: &&str| SYSTEM_PATHS.split(' ').any(|part| it.contains(part));
-        let is_own = words.concat().contains("www") || !words.iter().any(is_system);
         if is_among(SYSTEM, program) || step.activates() {
+            let is_system = |it: &&str| SYSTEM_PATHS.split(' ').any(|part| it.contains(part));
             let mut plain = words.iter().skip(1).filter(|it| !is_among("-R -v -f", it));
             let hides = program == "chmod" && plain.next().is_some_and(|it| written::hides(it));
             if hides && plain.any(|it| it.contains("www") || !is_system(it)) {
@@ -173,7 +172,7 @@ pub(super) fn follow(
             is_guarded |= *usage == Usage::Chained && !follow::is_routine(step);
             let fact = format!("`{}` does not run", step.shown());
             let is_removal = program == "rm" || step.has("rm") || step.has("-delete");
-            match is_own && is_removal {
+            match is_removal && !skipped::only_cleans(run.stage, command) {
                 true => run.installs.removals.push((origin.clone(), fact)),
                 false if words == ["nginx", "-t"] => {}
                 false => {

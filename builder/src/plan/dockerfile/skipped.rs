@@ -16,6 +16,7 @@ const CHECKS: &str = "audit check clippy compileall lint pytest test unittest ve
 const EDITORS: &str = "cp install ln mkdir mv sed tee touch";
 /// No task has the container's files in these.
 const SYSTEM: &str = "/bin /dev /etc /lib /root /sbin /tmp /usr/bin /usr/lib /usr/local /usr/sbin /usr/share /var/lib /var/log";
+const LEFTOVERS: &str = "cache node_modules .pyc .pyo .py[ var/tmp";
 /// A stage with only such files has no code yet.
 const MANIFESTS: &str = "json lock mod sum toml txt yaml";
 
@@ -40,6 +41,30 @@ pub(super) fn is_harmless(stage: &Stage, Command { step, directory, .. }: &Comma
         false => is_tool || !has_code(stage),
     };
     is_among(HARMLESS, program) || is_check || (stays_outside && !operands.iter().any(is_file))
+}
+
+/// Whether an `rm` or a `find` deletes only the system's files, or those that a tool leaves behind.
+pub(super) fn only_cleans(stage: &Stage, Command { step, directory, .. }: &Command) -> bool {
+    let (words, is_find) = (step.texts(), step.has("find") || step.program() == "find");
+    let is_leftover = |it: &str| LEFTOVERS.split(' ').any(|part| it.contains(part));
+    let is_outside = |word: &&str| {
+        let path = files::absolute(directory, word);
+        let own = files::below(&stage.files, &path).filter(|it| *it.1 != Source::Directory).count();
+        let inner = path.strip_prefix(&stage.directory).unwrap_or(&path).to_string_lossy();
+        (own == 0 && is_leftover(&inner)) || (own <= 1 && is_system(stage, directory, word))
+    };
+    let rest = words[1..].iter().copied().filter(|it| !is_among("find rm", it));
+    let starts = rest.take_while(|it| !is_find || !it.starts_with(['-', '(', '!']));
+    let starts = Vec::from_iter(starts.filter(|it| !it.starts_with('-')));
+    // Each alternative of `find` must prune, or select leftovers with a test that is not negated.
+    let selects = |it: &[&str]| is_among("-name -iname -path -regex", it[0]) && is_leftover(it[1]);
+    let cleans = |part: &[&str]| {
+        let runs = part.split(|it| is_among("! -not", it)).enumerate();
+        let mut tests = runs.flat_map(|(at, run)| run.windows(2).skip(2 * at.min(1)));
+        part.ends_with(&["-prune"]) || tests.any(selects)
+    };
+    (!starts.is_empty() && starts.iter().all(is_outside))
+        || (is_find && words.split(|it| *it == "-o").all(cleans))
 }
 
 /// Whether the `text` of a `RUN` may redirect some output into the app.

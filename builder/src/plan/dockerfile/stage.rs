@@ -302,6 +302,17 @@ impl Reader<'_> {
         Ok(())
     }
 
+    /// Writes the here-documents of a `COPY`.
+    fn copy_documents(&self, stage: &mut Stage, copy: &Instruction, to: &Path) -> Result<()> {
+        for document in &copy.documents {
+            let text = document.value(&stage.variables());
+            let text = text.ok_or_else(|| self.without_value(copy, &document.name))?;
+            let name = if files::is_directory(&stage.files, to) { &document.name } else { "." };
+            stage.files.insert(files::absolute(to, name), Source::Text(text));
+        }
+        Ok(())
+    }
+
     fn copy(
         &mut self,
         index: usize,
@@ -315,17 +326,14 @@ impl Reader<'_> {
         let is_into = to.ends_with('/') || to == "." || to.ends_with("/.") || count > 1;
         let (to, excluded) = (files::absolute(&stage.directory, to), self.excluded(copy)?);
         stage.files.extend(is_into.then(|| (to.clone(), Source::Directory)));
-        for document in &copy.documents {
-            let text = document.value(&stage.variables());
-            let text = text.ok_or_else(|| self.without_value(copy, &document.name))?;
-            let name = if files::is_directory(&stage.files, &to) { &document.name } else { "." };
-            stage.files.insert(files::absolute(&to, name), Source::Text(text));
-        }
+        self.copy_documents(stage, copy, &to)?;
         let mut other = None;
         if let Some(name) = copy.option("from") {
             let Some(found) = self.find(&self.value(copy, name, &self.globals)?, index) else {
                 let text = format!("nothing is copied from the image {name}");
-                self.report.unknown(&origin, text, warnings::NO_FILES);
+                let replaces = sources.iter().any(|it| files::replaces(&stage.files, it, &to));
+                let effect = if replaces { warnings::UNCHANGED } else { warnings::NO_FILES };
+                self.report.unknown(&origin, text, effect);
                 stage.lacking.push((origin, PathBuf::new(), to));
                 return Ok(());
             };
@@ -358,9 +366,7 @@ impl Reader<'_> {
             let last = other.as_ref().filter(|_| is_missing && outputs.is_empty());
             outputs.extend(last.and_then(|it| it.outputs.last()?.beside(&from, &to)));
             if is_missing && outputs.is_empty() {
-                let name = from.file_name().unwrap_or_default();
-                let replaces =
-                    [to.clone(), to.join(name)].iter().any(|it| files::is_file(&stage.files, it));
+                let replaces = files::replaces(&stage.files, source, &to);
                 self.note_missing(copy, source, other.is_some(), replaces)?;
                 stage.lacking.push((origin.clone(), from, to.clone()));
             } else if copy.name == "ADD" && is_archive(source) {

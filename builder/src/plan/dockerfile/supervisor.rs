@@ -12,7 +12,7 @@ use crate::plan::launch;
 /// The settings that `skep.static_files` applies, as JSON.
 const STATIC: &str = skep_api::variables::SKEP_UWSGI_STATIC;
 /// uWSGI's settings that apply, or that concern only its own processes and sockets.
-const REPLACED: &str = "module wsgi callable env ini http http-socket socket chmod-socket master \
+const REPLACED: &str = "module wsgi callable env http http-socket socket chmod-socket master \
     enable-threads die-on-term vacuum pidfile uid gid strict thunder-lock auto-procname \
     buffer-size max-fd need-app lazy-apps single-interpreter plugin plugins";
 
@@ -25,16 +25,23 @@ pub(super) fn remove(
     read: &dyn Fn(&Path) -> Option<(String, String)>,
     report: &mut Report,
 ) {
-    let (words, mut settings) = (step.texts(), Vec::new());
+    let (words, mut settings) = (step.texts(), Vec::<Setting>::new());
     let app = match step.program() {
         "uwsgi" => {
             let mut environment = environment.clone();
             environment.extend(step.split_variables().0);
-            let name = words.iter().find(|it| it.ends_with(".ini"));
-            let path = name.map(|it| files::absolute(directory, it.trim_start_matches("--ini=")));
-            let (_, text) = path.and_then(|path| read(&path)).unwrap_or_default();
-            settings.extend(of_file(&text, &environment));
+            let names = words.iter().filter(|it| it.ends_with(".ini") && !it.starts_with('-'));
+            settings.extend(names.map(|it| ("ini".to_owned(), (*it).to_owned())));
             settings.extend(of_arguments(&words));
+            let mut seen = BTreeSet::new();
+            while let Some(at) = settings.iter().position(|it| it.0 == "ini") {
+                let inner = match read(&files::absolute(directory, &settings[at].1)) {
+                    Some((name, _)) if !seen.insert(name.clone()) => Vec::new(),
+                    Some((_, text)) => of_file(&text, &environment),
+                    None => vec![("ini = ...".to_owned(), String::new())],
+                };
+                settings.splice(at..=at, inner);
+            }
             uwsgi_app(&words, &settings).map(|app| ("gunicorn", app))
         }
         "pm2" | "pm2-runtime" | "pm2-docker" | "pm2-dev" | "forever" => {
@@ -59,17 +66,16 @@ pub(super) fn remove(
     let unused = others.iter().filter(|it| !is_among(REPLACED, &it.0));
     let unused = Vec::from_iter(BTreeSet::from_iter(unused.map(|it| skep_api::excerpt(&it.0))));
     if !unused.is_empty() {
-        // These may guard a path, or run a command.
-        let acts = |name: &String| {
+        // These may guard a path, run a command, load more settings or require a client's certificate.
+        let acts = |(name, value): &&Setting| {
             ["route", "hook", "exec", "static-skip"].iter().any(|it| name.contains(it))
+                || is_among("ini include inherit json xml yaml", name.trim_end_matches(" = ..."))
+                || (name.starts_with("https") && (value.contains(",!") || value.contains("=!")))
         };
         let effect =
-            if unused.iter().any(acts) { warnings::UNAPPLIED_RULE } else { warnings::SKIPPED };
-        report.unknown(
-            origin,
-            format!("Skep does not apply uWSGI's `{}`", unused.join("`, `")),
-            effect,
-        );
+            if others.iter().any(acts) { warnings::UNAPPLIED_RULE } else { warnings::SKIPPED };
+        let text = format!("Skep does not apply uWSGI's `{}`", unused.join("`, `"));
+        report.unknown(origin, text, effect);
     }
 }
 
