@@ -1,6 +1,8 @@
 // Dialogs and results. `tests/tests/process/page_changes.rs` has deployed the stack `shop` on the first of two nodes.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:net";
 
 import { inspect, launch, navigate, open, openTab, skep, until } from "./harness.mjs";
 
@@ -135,6 +137,16 @@ skep(`service create -d --name slow --constraint node.role==manager --stop-grace
 await go("service/slow");
 await page.locator(".lead [data-is=busy]", { hasText: "starting" }).waitFor();
 skep("service rm slow");
+
+console.log("a port that another program holds is a fault, in the node's words");
+const other = createServer().listen(0, "127.0.0.1");
+await once(other, "listening");
+skep(`service create -d --name taken --constraint node.role==manager --stop-grace-period 1ms -p ${other.address().port}:80 files:1 wait`);
+await go("service/taken");
+await page.locator(".lead [data-is=bad]", { hasText: "port closed" }).waitFor();
+await page.locator(".why", { hasText: "in use" }).waitFor();
+skep("service rm taken");
+other.close();
 await go("service/web");
 
 console.log("on a phone, an image's name breaks only between its parts");

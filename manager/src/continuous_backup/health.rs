@@ -37,7 +37,7 @@ impl Backups {
             });
         let others = [
             failing("images", image_warnings(&known)),
-            failing("history", history_warnings(&known)),
+            BackupHealth { is_past: true, ..failing("history", history_warnings(&known)) },
             failing("maintenance", maintenance_warnings(&known)),
         ];
         items.chain(faults).chain(others).chain([target, rebuild]).collect()

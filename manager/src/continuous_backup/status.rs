@@ -107,7 +107,8 @@ impl Backups {
                 format!("{}; nothing is backed up while that manager leads", fault.message)
             }));
         }
-        let mut verdicts = self.health(&view).into_iter().map(|it| it.verdict());
+        let mut verdicts =
+            self.health(&view).into_iter().filter(|it| !it.is_past).map(|it| it.verdict());
         let is_bad = verdicts.any(|it| it.grade() == Grade::Bad) || !status.error.is_empty();
         status.verdict =
             if is_bad { BackupVerdict::Failing } else { BackupVerdict::OnSchedule } as u32;

@@ -32,6 +32,8 @@ pub struct BackupHealth {
     pub is_error_public: bool,
     /// The node whose absence explains the fault, if it is absent.
     pub node: Option<Id<Node>>,
+    /// Whether the error is a past event, which says nothing about the newest backups.
+    pub is_past: bool,
     /// Whether it has no backup.
     pub is_missing: bool,
     /// Whether its node is offline, and its last backup suffices meanwhile.
