@@ -108,7 +108,7 @@ async fn missing_context(client: &Client, job: &str) -> CliResult<Option<Note>> 
     let is_app = |it: &Service| !it.spec.mode.is_job() || it.spec.labels.contains_key(STACK_LABEL);
     let users = services.iter().filter(|it| is_apart && is_app(it) && image(it) == image(job));
     let first = users.min_by_key(|it| (it.spec.mode.is_job(), &it.spec.name));
-    Ok(first.map(|it| &it.spec.name).map(|name| warnings::job_without_data(name)))
+    Ok(first.map(|it| &it.spec.name).map(warnings::job_without_data))
 }
 
 /// Kills the job's tasks.

@@ -120,5 +120,7 @@ skep_api::warnings! {
         removed";
 
     // Other commands.
+    /// Each database is exported as of one transaction, but two files can be from different moments.
+    note volume_in_use(name) = "Warning: volume {name} is in use, so the archive may be inconsistent";
     note removed_invitation(name) = "WARNING: removing invitation {name} ends its link for good.";
 }

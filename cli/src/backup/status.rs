@@ -231,7 +231,7 @@ pub(super) fn settings(status: &pb::BackupStatus) -> String {
 }
 
 pub(super) fn print_warnings(status: &pb::BackupStatus) {
-    status.warnings.iter().for_each(|warning| out::note(&format!("warning: {warning}")));
+    status.warnings.iter().for_each(|warning| out::warn(crate::warnings::condition(warning)));
 }
 
 #[cfg(test)]

@@ -132,7 +132,10 @@ const SCALARS: &[(&str, Change)] = &[
         let options = [("max-size".to_owned(), "1m".to_owned())].into();
         s.task.log_driver = Some(LogDriver { name: "json-file".into(), options });
     }),
-    ("--log-opt max-size=1m", |_| {}),
+    ("--log-opt max-size=1m", |s| {
+        let options = [("max-size".to_owned(), "1m".to_owned())].into();
+        s.task.log_driver = Some(LogDriver { name: "json-file".into(), options });
+    }),
     ("--entrypoint /bin/x", |s| s.task.component.command = vec!["/bin/x".into()]),
     ("--stop-grace-period 3s", |s| s.task.component.stop_grace_period = Some(Duration::from_secs(3))),
     ("--stop-signal SIGINT", |_| {}),

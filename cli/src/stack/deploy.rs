@@ -62,6 +62,7 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
     let request = pb::DeployStackRequest {
         expires,
         expiry_lasts: args.expires.is_some(),
+        variables: found.loaded.variables.clone(),
         commit,
         message,
         base,

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use skep_api::{Note, excerpt};
 
+use crate::convert::is_misspelt_own_key;
 use crate::load::{load_as, with_env_files};
 use crate::schema::nearest;
 use crate::{
@@ -28,8 +29,15 @@ pub fn advise(
         return;
     }
     let Ok(options) = with_env_files(options, read_file) else { return };
+    let mut used = BTreeMap::new();
+    for root in files.iter().filter_map(|file| parse::parse(file.text).ok()) {
+        collect_variables(&root.value(), false, &mut used);
+    }
+    let is_set = |name: &String| options.env.contains_key(name);
+    loaded.variables = used.keys().map(|name| (name.clone(), is_set(name))).collect();
+    let unset = used.into_iter().filter(|(name, is_needed)| *is_needed && !is_set(name));
     let project = &loaded.project;
-    let mut notices = Vec::from_iter(unset_variables(files, &options.env));
+    let mut notices = Vec::from_iter(list(unset.map(|it| it.0)).map(warnings::unset_variables));
     notices.extend(other_reading(loaded, files, &options, read_file));
     let awaited = project.migrations();
     for (name, service) in &project.services {
@@ -57,11 +65,8 @@ fn about_service(project: &Project, service: &Service, is_migration: bool) -> Ve
         let name = excerpt(&need.service);
         found.push(warnings::unknown_dependency(name, near));
     }
-    for key in service.extensions.0.keys().filter(|key| *key != "x-skep") {
-        if key.len() < 10 && skep_api::edit_distance(&key.to_lowercase(), "x-skep") <= 1 {
-            found.push(warnings::misspelt_extension(key));
-        }
-    }
+    let misspelt = service.extensions.0.keys().filter(|key| is_misspelt_own_key(key));
+    found.extend(misspelt.map(warnings::misspelt_extension));
     let flag = service.extensions.0.get("x-skep").map(|options| &options["before_update"]);
     if !is_migration && flag.is_some_and(|flag| *flag == true || *flag == "true") {
         found.push(warnings::unused_before_update());
@@ -117,34 +122,39 @@ fn settings<'a>(project: &'a Project, service: &'a Service) -> BTreeSet<(String,
     all
 }
 
-fn unset_variables(files: &[SourceFile<'_>], env: &BTreeMap<String, String>) -> Option<Note> {
-    let mut names = BTreeSet::new();
-    for root in files.iter().filter_map(|file| parse::parse(file.text).ok()) {
-        collect_variables(&root.value(), &mut names);
-    }
-    let unset = list(names.into_iter().filter(|name| !env.contains_key(name)))?;
-    Some(warnings::unset_variables(unset))
-}
-
-/// Collects `$NAME` and `${NAME}`. A variable with a default may be unset.
-fn collect_variables(value: &Value, names: &mut BTreeSet<String>) {
+/// Collects `$NAME` and `${NAME}`, each with whether a use has no default. One with a default counts
+/// only within a key that `places` code or data, or opens ports.
+fn collect_variables(value: &Value, places: bool, names: &mut BTreeMap<String, bool>) {
     match value {
-        Value::Array(items) => items.iter().for_each(|item| collect_variables(item, names)),
-        Value::Object(map) => map.values().for_each(|item| collect_variables(item, names)),
+        Value::Array(items) => items.iter().for_each(|item| collect_variables(item, places, names)),
+        Value::Object(map) => {
+            for (key, item) in map {
+                let places =
+                    places || ["image", "volumes", "ports", "x-skep"].contains(&key.as_str());
+                collect_variables(item, places, names);
+            }
+        }
         Value::String(text) => {
+            let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
             let mut rest = text.as_str();
             while let Some((_, after)) = rest.split_once('$') {
                 let body = after.strip_prefix('{');
                 let start = body.unwrap_or(after);
-                rest = start.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '_');
+                rest = start.trim_start_matches(is_name);
                 let name = &start[..start.len() - rest.len()];
                 if body.is_some() && !rest.starts_with('}') {
                     // Its default is used only in some cases.
-                    rest = rest.split_once('}').map_or("", |(_, rest)| rest);
+                    let (default, after) = rest.split_once('}').unwrap_or_default();
+                    let inner = default.split('$').skip(1).map(|it| it.trim_start_matches('{'));
+                    let inner = inner.filter_map(|it| it.split(|c: char| !is_name(c)).next());
+                    for name in inner.chain([name]).filter(|_| places) {
+                        names.entry(name.to_owned()).or_default();
+                    }
+                    rest = after;
                 } else if name.is_empty() {
                     rest = rest.strip_prefix('$').unwrap_or(rest);
                 } else {
-                    names.insert(name.to_owned());
+                    names.insert(name.to_owned(), true);
                 }
             }
         }

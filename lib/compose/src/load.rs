@@ -100,6 +100,8 @@ pub struct Loaded {
     pub warnings: Vec<Warning>,
     /// The dialect used.
     pub dialect: Dialect,
+    /// The variables whose absence could be a slip, each with whether it is set. [`advise`](crate::advise) finds them.
+    pub variables: BTreeMap<String, bool>,
 }
 
 /// Loads compose files; each overrides the earlier ones.
@@ -275,7 +277,7 @@ impl Loader<'_> {
         project.version = self.version.unwrap_or_default();
         let notices = self.decoder.notices.into_iter().map(Warning::Notice);
         let warnings = notices.chain(self.ignored.into_warnings(&project)).collect();
-        Ok(Loaded { project, warnings, dialect: self.dialect })
+        Ok(Loaded { project, warnings, dialect: self.dialect, variables: BTreeMap::new() })
     }
 
     /// The files of a project as one tree.

@@ -125,7 +125,7 @@ impl Inner {
         let date = self.group.reader().date();
         let accepted = format!("{},{}", self.accepted, found.accepted);
         admit(Admission {
-            accepted: Some(accepted.as_str()).filter(|_| !found.is_return),
+            accepted: (!found.is_return).then_some(accepted.as_str()),
             dangers: &found.dangers,
             stack: self.stack.as_deref(),
             role: self.role(view)?,

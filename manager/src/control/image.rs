@@ -322,6 +322,10 @@ pub(crate) async fn pin(
     if let Some(error) = failure.as_ref().filter(|it| resolved.is_some() || has_run(it))
         && !skep_api::standalone::is_marked(spec)
     {
+        // Scaling, for example, asks for no new image.
+        if !found.is_deploy && had.is_some_and(|had| had.task.component.image == image) {
+            return Ok(());
+        }
         let message = format!("cannot find the current image of {image}: {}", error.message);
         return Err(Error::new(ErrorKind::FailedPrecondition, message).hint(
             "try again when the registry is available, and pass --with-registry-auth if it needs a \

@@ -274,33 +274,16 @@ impl Inner {
         self.expect_own_stack(&request.stack)?;
         let commit = Commit::of(request.dry_run, request.losses_first);
         let (base, with_values) = (request.base.take(), request.with_values);
-        let expires = request.expires.take();
+        let (expires, variables) = (request.expires.take(), std::mem::take(&mut request.variables));
         let expiry = match (expires.as_deref(), request.expiry_lasts) {
             _ if request.is_restore => Expiry::Unchanged,
             (Some(value), true) => Expiry::Lasting(value),
             (value, _) => Expiry::OfFile(value),
         };
-        let (view, mut found) = (self.view(), Found::default());
+        let mut found = Found::default();
         found.is_return = request.is_restore;
         let mut stack = stack_request(request)?;
-        found.accepted = take_accepted(&mut stack.services);
-        found.warnings.extend(stack.services.iter_mut().flat_map(|it| bind_external(&view, it)));
-        // Admission does so too, but the warnings about routes must see the passwords.
-        stack.keep_logins(&view);
-        // Refused before its images are looked up: that may take a while.
-        let (unpinned, _) = admit_stack(&view, stack.clone(), &mut self.ids.lock())?;
-        (found.is_deploy, found.configs) = (true, stack.configs.clone());
-        let (whole, scope) = (self.group.reader().view(), self.stack.as_deref());
-        for spec in &mut stack.services {
-            if let Some(warning) = revision::keep_own_build(&whole, scope, &stack.stack, spec) {
-                found.warn(warning);
-            }
-            self.pin(lookup, spec, view.service_named(&spec.name), &mut found).await?;
-        }
-        stack.secrets.append(&mut found.secrets);
-        if lookup != Lookup::Never {
-            Box::pin(self.check_successors(&view, &unpinned, &stack.services)).await?;
-        }
+        Box::pin(self.pin_stack(lookup, &mut stack, admit_stack, &mut found)).await?;
         let mut versions = BTreeMap::new();
         let mut draft = |view: &View, ids: &mut IdGen| -> Result<Plan> {
             let (mut changes, actions) = admit_stack(view, stack.clone(), ids)?;
@@ -314,7 +297,7 @@ impl Inner {
             pruned::record(&self.view(), &stack.stack, &mut changes);
             Ok(Plan { actions, ..Plan::from(changes) })
         };
-        let kind = WriteKind::Deploy { stack: &stack, expiry };
+        let kind = WriteKind::Deploy { stack: &stack, expiry, variables: &variables };
         let mut plan = self.submit(&mut found, kind, commit, &mut draft).await?;
         if commit.defers(&plan) {
             return Ok(pb::DeployStackResponse {
@@ -341,6 +324,36 @@ impl Inner {
             warnings: Note::texts(warnings.chain(of_expiry).chain(plan.losses)),
             ..Default::default()
         })
+    }
+
+    /// Pins the images of a stack's services, and collects the warnings about them.
+    async fn pin_stack(
+        &self,
+        lookup: Lookup,
+        stack: &mut StackRequest,
+        admit_stack: &AdmitStack<'_>,
+        found: &mut Found,
+    ) -> Result<()> {
+        let view = self.view();
+        found.accepted = take_accepted(&mut stack.services);
+        found.warnings.extend(stack.services.iter_mut().flat_map(|it| bind_external(&view, it)));
+        // Admission does so too, but the warnings about routes must see the passwords.
+        stack.keep_logins(&view);
+        // Refused before its images are looked up: that may take a while.
+        let (unpinned, _) = admit_stack(&view, stack.clone(), &mut self.ids.lock())?;
+        (found.is_deploy, found.configs) = (true, stack.configs.clone());
+        let (whole, scope) = (self.group.reader().view(), self.stack.as_deref());
+        for spec in &mut stack.services {
+            if let Some(warning) = revision::keep_own_build(&whole, scope, &stack.stack, spec) {
+                found.warn(warning);
+            }
+            self.pin(lookup, spec, view.service_named(&spec.name), found).await?;
+        }
+        stack.secrets.append(&mut found.secrets);
+        if lookup != Lookup::Never {
+            Box::pin(self.check_successors(&view, &unpinned, &stack.services)).await?;
+        }
+        Ok(())
     }
 
     /// Refuses to prune a service that runs for a new one that has no image.

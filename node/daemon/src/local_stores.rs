@@ -32,16 +32,15 @@ pub(crate) async fn leave_warnings(swarm: &Swarm) -> Vec<String> {
     let mut stores = list(swarm).await.unwrap_or_default();
     stores.retain(|store| !store.incomplete);
     let name = |store: pb::StoreFiles| if store.name.is_empty() { store.id } else { store.name };
-    let stores = name_all(stores.into_iter().map(name).collect())
-        .map(|stores| warnings::sole_stores(stores));
+    let stores = name_all(stores.into_iter().map(name).collect()).map(warnings::sole_stores);
     let mut volumes = swarm.volume_store().await.map(|all| all.list()).unwrap_or_default();
     volumes.retain(|volume| volume.anonymous_of.is_none());
     let volumes = name_all(volumes.into_iter().map(|volume| volume.name).collect());
-    let volumes = volumes.map(|names| warnings::sole_volumes(names));
+    let volumes = volumes.map(warnings::sole_volumes);
     let root = swarm.machine().data_dir.worker();
     let is_member =
         tokio::task::spawn_blocking(move || skep_worker::holds_replicated_stores(&root));
-    let replicas = is_member.await.unwrap_or_default().then(|| warnings::replicated_copy());
+    let replicas = is_member.await.unwrap_or_default().then(warnings::replicated_copy);
     Note::texts(stores.into_iter().chain(volumes).chain(replicas))
 }
 

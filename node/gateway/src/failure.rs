@@ -66,7 +66,9 @@ impl From<skep_api::Error> for Failure {
     fn from(error: skep_api::Error) -> Self {
         let status = StatusCode::from_u16(error.kind.http_status());
         let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        Self { status, message: error.message, hint: error.hint }
+        let is_danger = error.code == Some(skep_api::ErrorCode::Danger);
+        let failure = Self { status, message: error.message, hint: error.hint };
+        if is_danger { failure.with_hint_in_message() } else { failure }
     }
 }
 

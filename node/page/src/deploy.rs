@@ -284,11 +284,12 @@ fn convert(
         prune: *prune,
         dry_run: *then == Then::Tell,
         with_values: *then == Then::Tell,
+        variables: loaded.variables.clone(),
         expires: loaded.project.expires()?.filter(|it| !it.is_empty()).map(str::to_owned),
         ..Default::default()
     };
     let warnings = loaded.warnings.iter().map(|warning| warning.to_string().trim().to_owned());
-    let unread = |path| format!("{path} is outside the project's directory, so it is not read");
+    let unread = |path| crate::warnings::outside_file(path).into();
     Ok((request, warnings.chain(files.outside.take().into_iter().map(unread)).collect()))
 }
 

@@ -52,6 +52,7 @@ mod usage;
 mod versions;
 mod visitors;
 mod volumes;
+mod warnings;
 
 use std::sync::Arc;
 

@@ -182,7 +182,9 @@ impl Removal {
                 Ok(()) => outcome.changes.push(format!("image {name} is removed")),
                 Err(status) if api.is_dry_run || outcome.changes.is_empty() => return Err(status),
                 // The earlier names are gone, and the result must say so.
-                Err(status) => outcome.warnings.push(format!("{name} stays: {}", status.message())),
+                Err(status) => outcome
+                    .warnings
+                    .push(crate::warnings::not_removed(name, status.message()).into()),
             }
         }
         Ok(outcome)

@@ -71,7 +71,9 @@ pub(crate) async fn set_expiries(api: &Api, tenants: &[Expiry]) -> skep_api::Res
                 all.warnings.extend(warnings);
             }
             Err(error) if api.is_dry_run || all.changes.is_empty() => return Err(error),
-            Err(error) => all.warnings.push(format!("the change of {name}: {}", error.message)),
+            Err(error) => {
+                all.warnings.push(crate::warnings::not_changed(name, error.message).into())
+            }
         }
     }
     Ok(all)

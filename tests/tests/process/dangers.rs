@@ -41,7 +41,7 @@ fn a_key_accepts_one_danger_once_and_a_rollback_needs_none() -> Result<()> {
     };
     deploy("sesame", "")?.ok()?;
     let refused = deploy("${UNSET}", "")?;
-    ensure!(refused.stderr.contains("set KEY in your shell"), "{refused:?}");
+    ensure!(refused.stderr.contains("that KEY is read from"), "{refused:?}");
     assert_eq!(variables(&daemon)?, "[KEY=sesame]\n");
     let keys = refused.danger_keys()?;
     deploy("${UNSET}", &keys)?.ok()?;
@@ -51,6 +51,42 @@ fn a_key_accepts_one_danger_once_and_a_rollback_needs_none() -> Result<()> {
     assert_ne!(deploy("${UNSET}", &keys)?.danger_keys()?, keys);
     daemon.skep(&["service", "rollback", "--detach", "s_web"])?.ok()?;
     assert_eq!(variables(&daemon)?, "[KEY=]\n");
+    Ok(())
+}
+
+#[test]
+fn a_shell_without_the_last_deploys_variables_changes_nothing() -> Result<()> {
+    let daemon = swarm()?;
+    let settings = "environment: {KEY: 'shop-${KEY}', LEVEL: '${LEVEL:-info}'}, volumes: ['${DATA:-data}:/data']";
+    let file = format!(
+        "{{services: {{web: {{image: 'web:1', {settings}}}}}, volumes: {{data: {{}}, live: {{}}}}}}"
+    );
+    fs::write(daemon.dir().join("app.yml"), file)?;
+    let deploy = |set: &[(&str, &str)]| {
+        daemon.run(daemon.client().current_dir(daemon.dir()).envs(set.iter().copied()).args(DEPLOY))
+    };
+    let all = [("KEY", "sesame"), ("DATA", "live"), ("LEVEL", "debug")];
+    deploy(&all)?.ok()?;
+    for (set, missing) in [(&all[1..], "lacks them: KEY\n"), (&all[..1], "lacks them: DATA\n")] {
+        let refused = deploy(set)?;
+        ensure!(refused.danger_keys().is_ok() && refused.stderr.contains(missing), "{refused:?}");
+    }
+    deploy(&all[..2])?.ok()?;
+    assert_eq!(variables(&daemon)?, "[KEY=shop-sesame LEVEL=info]\n");
+    deploy(&[all[0], ("DATA", "")])?.ok().map(drop)
+}
+
+#[test]
+fn a_restriction_in_the_wrong_place_is_refused_and_a_shared_network_blocks_egress() -> Result<()> {
+    let daemon = swarm()?;
+    for misplaced in ["labels: {skep.egress: ''}", "x-skp: {egress: []}"] {
+        write(&daemon, &format!("web: {{image: 'web:1', {misplaced}}}"))?;
+        let refusal = skep(&daemon, &DEPLOY, "")?.refused()?;
+        ensure!(refusal.contains("would run without that restriction"), "{refusal}");
+    }
+    write(&daemon, "vpn: {image: 'web:1'}, web: {image: 'web:1', network_mode: 'service:vpn'}")?;
+    skep(&daemon, &DEPLOY, "")?.ok()?;
+    ensure!(inspect(&daemon, "Labels")?.contains("skep.egress:"));
     Ok(())
 }
 

@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use skep_api::{ConfigSpec, NetworkSpec, RestartCondition, SecretSpec, ServiceSpec};
 
 pub use self::ports::short_ports;
+pub(crate) use self::service::is_misspelt_own_key;
 use crate::ComposeError;
 use crate::budget::Budget;
 use crate::load::{Compat, ReadFile};

@@ -109,6 +109,13 @@ fn labels(
         labels.entry("skep.open_stdin".to_owned()).or_insert_with(|| "true".to_owned());
     }
     labels.extend(own_labels(stack, service, project)?);
+    if compat != Compat::Swarm {
+        reject_misplaced_restrictions(service, project, &labels)?;
+        // Its connections would otherwise bypass that service, which is often a VPN.
+        if ["service:", "container:"].iter().any(|it| service.network_mode.starts_with(it)) {
+            labels.entry(ServiceOptions::EGRESS.to_owned()).or_default();
+        }
+    }
     if !service.extra_hosts.is_empty() {
         let hosts = service.extra_hosts.iter().map(|entry| entry.replacen(':', "=", 1));
         let hosts: Vec<_> = labels.remove(EXTRA_HOSTS_LABEL).into_iter().chain(hosts).collect();
@@ -136,6 +143,42 @@ fn add_devices(labels: &mut BTreeMap<String, String>, service: &Service) -> skep
         labels.insert(Device::LABEL.to_owned(), ports.join(","));
     }
     Ok(())
+}
+
+/// Rejects an option that restricts access, if it stands only where it has no effect.
+fn reject_misplaced_restrictions(
+    service: &Service,
+    project: &Project,
+    labels: &BTreeMap<String, String>,
+) -> Result<(), ComposeError> {
+    let misspelt = service.extensions.0.iter().filter(|(key, _)| is_misspelt_own_key(key));
+    // At the top level, the key may hold an anchor for other services.
+    let is_anchor = project.services.values().any(|it| it.extensions.0.contains_key(OWN_KEY));
+    let elsewhere =
+        [("the top-level `x-skep`", project.extensions.0.get(OWN_KEY).filter(|_| !is_anchor))];
+    let elsewhere =
+        elsewhere.into_iter().filter_map(|(place, options)| Some((place.to_owned(), options?)));
+    let keys = misspelt
+        .map(|(key, options)| (format!("`{key}`"), options))
+        .chain(elsewhere)
+        .flat_map(|(place, options)| {
+            let names = options.as_object().into_iter().flatten();
+            names.map(move |(name, _)| (place.clone(), format!("{}{name}", ServiceOptions::PREFIX)))
+        });
+    let mut misplaced =
+        keys.chain(service.labels.keys().map(|key| ("`labels`".to_owned(), key.clone())));
+    let restricts = |label: &str| {
+        ServiceOption::of_label(label).filter(|it| it.restricts && !labels.contains_key(label))
+    };
+    match misplaced.find_map(|(place, label)| Some((place, restricts(&label)?.name))) {
+        None => Ok(()),
+        Some((place, name)) => Err(ComposeError::new(format!("`{name}` has no effect under {place}, so the service would run without that restriction"))
+            .hint("move it to the service's `x-skep`")),
+    }
+}
+
+pub(crate) fn is_misspelt_own_key(key: &str) -> bool {
+    key != OWN_KEY && key.len() < 10 && skep_api::edit_distance(&key.to_lowercase(), OWN_KEY) <= 1
 }
 
 /// Rejects keys that are unsafe to ignore.

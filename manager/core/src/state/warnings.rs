@@ -4,10 +4,12 @@ skep_api::warnings! {
     // Dangers that a write introduces. Admission refuses them, except in a rollback or a restore.
     danger emptied_variable(service, variable) = "service {service}: this change removes the value of the variable \
         {variable}",
-        fix "set {variable} in your shell or in `.env`, or remove it from the file";
+        fix "set the variable that {variable} is read from, in your shell or in `.env`, or remove {variable} from the file";
+    danger unset_variables(stack, names) = "the last deploy of stack {stack} had these variables, and this one lacks them: {names}",
+        fix "set them in your shell or in `.env`, to their earlier values or to the ones that you now want";
     danger moved_bind(service, new, old, target) = "service {service}: this change mounts {new} instead of {old} at \
         {target}; no file is copied",
-        fix "deploy from the earlier directory, or write {old} as the source in the file";
+        fix "deploy from the earlier directory, or move the mount first with `service update --mount-add`";
     danger blobs_of_old_name(service, place, new, remedy) = "service {service}: this change leaves its blobs in \
         {place}, and starts {new} without them",
         fix "after a rename, {remedy}";
@@ -22,9 +24,9 @@ skep_api::warnings! {
     danger open_route(service, other, route) = "service {service}: route {other} serves the paths of route {route} \
         without its `basic_auth` or `allow_from`",
         fix "protect both routes, or give the open one a `redirect_to`";
-    danger traefik_protection(service, label) = "service {service}: Traefik labels have no effect, so its routes lack \
-        the protection of `traefik.{label}`",
-        fix "give its routes `basic_auth` or `allow_from`, or remove that label";
+    danger traefik_protection(service, router) = "service {service}: Traefik labels have no effect, so an open route \
+        serves what its router {router} protects",
+        fix "give that route `basic_auth` or `allow_from`, or remove the router's labels";
     danger served_secret(service, kind, path, directory, component) = "service {service}: the {kind} at `{path}` lies \
         inside `{directory}`, which holds files of component `{component}`. If that directory is served, visitors can \
         download the {kind}'s content",

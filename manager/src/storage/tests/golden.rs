@@ -178,9 +178,10 @@ fn level_10_records() -> [Change; 4] {
 }
 
 /// The records that level 12 extended.
-fn level_12_records() -> [Change; 2] {
+fn level_12_records() -> [Change; 3] {
     let expiry = json!({"expires_at_ns": 7, "set_at_ns": 5, "lasts": true});
     [
+        record("stack-variables/preview".to_owned(), &json!({"names": ["TAG"]})),
         record("stack-expiry/preview".to_owned(), &expiry),
         record("pushed-image/r.example/web:1".to_owned(), &json!({"digest": "sha256:0"})),
     ]

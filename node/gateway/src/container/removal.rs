@@ -84,7 +84,7 @@ pub(super) async fn remove_volumes(api: &Api, service: Id<Service>) -> Result<()
         listed => listed?.into_inner().volumes,
     };
     for pb::Volume { name, .. } in
-        listed.into_iter().filter(|it| it.kept_for == service.to_string())
+        listed.into_iter().filter(|it| it.kept_for == service.to_string() && it.used_by.is_empty())
     {
         api.node().remove_volume(pb::VolumeByName { name, force: true, with_task: true }).await?;
     }

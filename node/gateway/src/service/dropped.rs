@@ -6,6 +6,7 @@
 //! | left out | by a stack deploy | by any other update |
 //! |---|---|---|
 //! | an option that restricts access | kept, with a warning | removed, with a warning |
+//! | an option that protects data | kept, with a warning | removed |
 //! | another option | removed, with a warning | removed |
 //! | a port's host address | kept, with a warning | removed, with a warning |
 
@@ -15,6 +16,18 @@ use skep_api::{Device, EXTRA_HOSTS_LABEL, PortConfig, ServiceOption, ServiceSpec
 
 use super::hosts;
 use crate::warnings;
+
+/// Without one of these, a service would leave its data or its backups, drop messages, or run a job at once.
+const PROTECTING: [&str; 8] = [
+    "backup_volumes",
+    "before_update",
+    "blobs",
+    "message_attempts",
+    "schedule",
+    "stores",
+    "update_lock",
+    "volume_affinity",
+];
 
 /// Where the spec of an update comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +48,8 @@ pub(super) fn reconcile(old: &ServiceSpec, new: &mut ServiceSpec, source: Source
             }
             continue;
         }
-        let outcome = match (source, option.restricts) {
+        let protects = source == Source::StackDeploy && PROTECTING.contains(&option.name);
+        let outcome = match (source, option.restricts || protects) {
             _ if new.labels.contains_key(label) => continue,
             (Source::Other, false) => continue,
             (Source::Other, true) => "removed, and no longer restricts the service".to_owned(),
@@ -101,6 +115,8 @@ mod tests {
             ("skep.egress", Source::Other, false, "skep.egress was removed"),
             ("skep.rebalance", Source::StackDeploy, false, "skep.rebalance was removed"),
             ("skep.rebalance", Source::Other, false, ""),
+            ("skep.schedule", Source::StackDeploy, true, "skep.schedule was kept"),
+            ("skep.schedule", Source::Other, false, ""),
             ("skep.devices", Source::StackDeploy, false, "does not send devices"),
             ("tier", Source::StackDeploy, false, ""),
         ] {

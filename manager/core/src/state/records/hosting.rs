@@ -129,6 +129,16 @@ impl Record for StackExpiry {
     const KIND: &'static str = "stack-expiry";
 }
 
+/// The names of the variables that were set at a stack's last deploy. Stored under the stack's name, and owned by it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StackVariables {
+    pub(crate) names: BTreeSet<String>,
+}
+
+impl Record for StackVariables {
+    const KIND: &'static str = "stack-variables";
+}
+
 /// Named settings for new tenants, which override the swarm's defaults. Stored under its name.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]

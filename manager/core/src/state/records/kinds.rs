@@ -191,6 +191,7 @@ record_kinds! {
     settings: SwarmSettings => TenantRoutes, Everything;
     shared_images: SharedImages => Nothing, Everything;
     stack_expiries: StackExpiry => Nothing, Nothing;
+    stack_variables: StackVariables => Nothing, Nothing;
     stack_restores: StackRestore => Nothing, Everything;
     standbys: Standby => Nothing, Standbys;
     starters: Starter => Nothing, Nothing;

@@ -7,7 +7,15 @@
 //! | has a key that the caller has accepted | a note |
 //! | otherwise | the write is refused |
 
-use skep_api::{Danger, Error, Note, Result, Service, ServiceSpec, Warnings};
+use std::collections::BTreeMap;
+
+use skep_api::{Danger, Error, Note, Result, Service, ServiceSpec, Warnings, excerpt};
+
+use crate::state::{Change, StackVariables, View, name_some, warnings};
+
+/// The variables that are remembered for a stack, and the length of their names. Real files have a few dozen.
+const VARIABLES_MAX: usize = 200;
+const NAME_BYTES_MAX: usize = 100;
 
 /// Applies the table's first row to the warnings about a new version of `stored`, whose present
 /// version has the dangers `earlier`.
@@ -25,6 +33,40 @@ pub fn introduced(found: Warnings, earlier: &[Danger], stored: Option<&Service>)
 /// request, so it is never stored.
 pub fn take_accepted<'a>(specs: impl IntoIterator<Item = &'a mut ServiceSpec>) -> String {
     Vec::from_iter(specs.into_iter().filter_map(|it| it.labels.remove(Danger::LABEL))).join(",")
+}
+
+/// Remembers which of the `variables` in a stack's file were set.
+pub(crate) fn record_variables(
+    view: &View,
+    stack: &str,
+    variables: &BTreeMap<String, bool>,
+) -> Option<Change> {
+    let set = variables.iter().filter(|(name, is_set)| **is_set && name.len() <= NAME_BYTES_MAX);
+    let next = StackVariables { names: set.take(VARIABLES_MAX).map(|it| it.0.clone()).collect() };
+    match view.get::<StackVariables>(stack) {
+        // A client that sends none, such as `skep up`, says nothing about them.
+        _ if variables.is_empty() => None,
+        Some(stored) if *stored == next => None,
+        _ if next.names.is_empty() => view.remove_record::<StackVariables>(stack),
+        _ => Some(view.put_record(stack, stack, &next)),
+    }
+}
+
+/// The danger of a deploy from a shell that lacks variables of the last one. Any part of a spec can then
+/// differ, such as a volume's name, a port's address or half of a key.
+pub(crate) fn unset_variables(
+    view: &View,
+    stack: &str,
+    variables: &BTreeMap<String, bool>,
+    changes: &[Change],
+) -> Option<Danger> {
+    let stored = &view.get::<StackVariables>(stack)?.names;
+    let mut updated =
+        changes.iter().filter_map(Change::written_service).filter_map(|it| view.service(it.id));
+    let version = updated.next().map(version_of)?;
+    let unset = stored.iter().filter(|name| variables.get(*name) == Some(&false));
+    let names = name_some(unset.map(|it| excerpt(it).escape_debug().to_string()))?;
+    Some(warnings::unset_variables(stack, names).at(version))
 }
 
 /// Applies the other rows. `accepted` is `None` for a rollback or a restore.

@@ -18,7 +18,7 @@ use skep_api::{
 
 use super::audit::note_scoped_deed;
 use super::command::admit_library;
-use super::dangers::judge;
+use super::dangers::{judge, record_variables, unset_variables};
 use super::docker_api::admit_docker_api;
 use super::imports::admit_imports;
 use super::network_update::unapplied_network_changes;
@@ -84,6 +84,8 @@ pub enum WriteKind<'a> {
         stack: &'a StackRequest,
         /// What becomes of its expiry.
         expiry: Expiry<'a>,
+        /// The variables in its file, each with whether the client had a value.
+        variables: &'a BTreeMap<String, bool>,
     },
 }
 
@@ -236,8 +238,9 @@ impl Admission<'_> {
             WriteKind::Update(id) | WriteKind::FileUpdate(id) => {
                 changes.extend(view.resubmission(id, changes))
             }
-            WriteKind::Deploy { stack, expiry } => {
-                changes.extend(expiry.admit(view, &stack.stack, self.now)?)
+            WriteKind::Deploy { stack, expiry, variables } => {
+                changes.extend(expiry.admit(view, &stack.stack, self.now)?);
+                changes.extend(record_variables(view, &stack.stack, variables));
             }
             _ => {}
         }
@@ -330,6 +333,9 @@ impl Admission<'_> {
             WriteKind::Deploy { stack, .. } => Occasion::Deploy(stack),
         };
         let Warnings { notes: mut lost, mut dangers } = losses(view, changes, occasion, self.stack);
+        if let WriteKind::Deploy { stack, variables, .. } = kind {
+            dangers.extend(unset_variables(view, &stack.stack, variables, changes));
+        }
         dangers.extend(store_server_dangers(view, changes));
         dangers.extend_from_slice(self.dangers);
         lost.extend(judge(

@@ -17,7 +17,7 @@ use super::{config, migration, network, network_update, port, refuse_predefined,
 use crate::query::secrets::current_version;
 use crate::query::secrets::replaced_content::{self, kept};
 use crate::query::secrets::version::{self, Choice, Version};
-use crate::state::{Change, Key, View, warnings};
+use crate::state::{Change, Key, StackVariables, View, warnings};
 use crate::write::secret_rotation::of_deploy;
 
 /// A stack's desired state. All names are full names, `stack_web`.
@@ -188,7 +188,9 @@ pub fn admit_remove_stack(view: &View, stack: &str) -> Result<(Vec<Change>, Vec<
             .map_err(|error| refused(Error::invalid(error.message)))?;
         deploy.acts.write(Verb::Remove, Key::Network(network.id), &network.spec.name, changes);
     }
-    Ok(deploy.acts.finish())
+    let (mut changes, actions) = deploy.acts.finish();
+    changes.extend(view.remove_record::<StackVariables>(&stack));
+    Ok((changes, actions))
 }
 
 /// A deploy in progress.

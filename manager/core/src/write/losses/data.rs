@@ -134,7 +134,7 @@ pub(super) fn backups(before: &View, after: &View, stored: &Service) -> Vec<Note
             old.into_iter().map(|it| it.name).filter(|it| new.iter().all(|own| own.name != *it));
         lost.extend(ended.filter(|name| source_of(before, &stored.spec, name).is_some()));
     }
-    lost.iter().map(|name| warnings::ended_backups(name)).collect()
+    lost.iter().map(warnings::ended_backups).collect()
 }
 
 /// The addresses of external servers that `new` no longer uses, as after a failover that only

@@ -218,7 +218,7 @@ fn middleware(stored: &Service, next: &Service) -> Vec<Note> {
     });
     let is_replaced = stored.spec.task.component.image != next.spec.task.component.image;
     let removed = old.difference(&new).filter(|_| is_replaced);
-    removed.map(|name| warnings::removed_middleware(name)).collect()
+    removed.map(warnings::removed_middleware).collect()
 }
 
 /// The undoing of a failed or aborted update takes back the secret values that it brought.

@@ -26,7 +26,8 @@ use skep_api::{
 
 use crate::query::tenancy::hosts::{covers, is_reserved_host, matches_wildcard, reserved};
 use crate::state::{
-    Change, Key, Object, StackExpiry, StoreCopy, View, name_some, networks, refused, warnings,
+    Change, Key, Object, StackExpiry, StackVariables, StoreCopy, View, name_some, networks,
+    refused, warnings,
 };
 use crate::write::admit::access::adopted;
 use crate::write::admit::name::check_dns;
@@ -213,8 +214,8 @@ fn contents(view: &View, stack: &str, adoption: &[Change]) -> Vec<String> {
         match (key, name.split_once('/')) {
             // Certificates outlive their routes for a while, and no API returns their keys.
             (Key::Config(_), Some((kind, _))) if kind.contains("certificate") => None,
-            // It applies only to objects that exist.
-            (Key::Config(_), Some((StackExpiry::KIND, _))) => None,
+            // They apply only to objects that exist.
+            (Key::Config(_), Some((StackExpiry::KIND | StackVariables::KIND, _))) => None,
             // An unclaimed copy goes to no tenant that got the stack without a hand-over.
             (Key::Config(_), Some((StoreCopy::KIND, _))) => None,
             (Key::Config(_), Some((kind, name))) => Some(format!("{kind} {name}")),

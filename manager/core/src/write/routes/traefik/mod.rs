@@ -20,10 +20,11 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use skep_api::{CollectMap, RouteSpec, ServiceSpec, Warnings, excerpt};
+use skep_api::{CollectMap, RouteSpec, ServiceOptions, ServiceSpec, Warnings, excerpt};
 
 use self::router::{Labels, Options, Router};
 use self::rule::Target;
+use crate::state::routes::merge::RouteTable;
 use crate::state::warnings;
 
 /// Bounds the work for one service. Real ones have up to a few kilobytes.
@@ -32,10 +33,6 @@ const LABEL_BYTES_MAX: usize = 16 * 1024;
 const SUGGESTION_BYTES_MAX: usize = 16 * 1024;
 /// The key that closes a route.
 const CLOSED: &str = "maintenance";
-
-/// The middlewares that keep visitors out.
-const PROTECTIONS: [&str; 5] =
-    ["basicauth", "digestauth", "forwardauth", "ipallowlist", "ipwhitelist"];
 
 /// Adds the warning for a service with Traefik labels, on itself or on its tasks.
 pub(crate) fn check(spec: &ServiceSpec, found: &mut Warnings) {
@@ -47,23 +44,37 @@ pub(crate) fn check(spec: &ServiceSpec, found: &mut Warnings) {
         return;
     }
     let name = &spec.name;
-    if spec.has_option(RouteSpec::LABEL) {
-        let is_open = !spec.options().routes.iter().any(RouteSpec::is_protected);
-        let protects = |key: &&&str| key.split('.').any(|part| PROTECTIONS.contains(&part));
-        return match labels.keys().find(protects).filter(|_| is_open) {
-            Some(key) => {
-                found.dangers.push(warnings::traefik_protection(name, skep_api::excerpt(key)))
-            }
-            None => found.notes.push(warnings::traefik_beside_routes(name)),
-        };
-    }
     if labels.get("enable").is_some_and(|it| it.eq_ignore_ascii_case("false")) {
         return found.notes.push(warnings::traefik_disabled(name));
     }
     let bytes: usize = labels.iter().map(|(key, value)| key.len() + value.len()).sum();
+    if spec.has_option(RouteSpec::LABEL) {
+        let routers = if bytes <= LABEL_BYTES_MAX { router::all(&labels) } else { Vec::new() };
+        return match routers.iter().find(|it| it.is_protected() && is_opened(it, spec)) {
+            Some(it) => found.dangers.push(warnings::traefik_protection(name, quoted(it.name))),
+            None => found.notes.push(warnings::traefik_beside_routes(name)),
+        };
+    }
     let text = (bytes <= LABEL_BYTES_MAX).then(|| Suggestion::new(&labels).text());
     let text = text.filter(|text| text.len() <= SUGGESTION_BYTES_MAX).unwrap_or_default();
     found.notes.push(warnings::traefik_without_routes(name, text));
+}
+
+/// Whether an open route serves the paths of `router`. One that no route matches may have got another host name.
+fn is_opened(router: &Router<'_>, spec: &ServiceSpec) -> bool {
+    let ServiceOptions { routes, .. } = &**spec.options();
+    let is_open =
+        |it: &RouteSpec| !it.is_protected() && it.maintenance.is_none() && it.redirect_to.is_none();
+    let (table, targets) = (RouteTable::new(routes), router.targets.iter().flatten());
+    let serving =
+        Vec::from_iter(targets.filter_map(|it| table.find((it.host?, it.path.unwrap_or("/")))));
+    // Middleware of its own is how a service checks other logins than a password.
+    !spec.has_option("skep.middleware")
+        && if serving.is_empty() {
+            routes.iter().all(is_open)
+        } else {
+            serving.into_iter().any(is_open)
+        }
 }
 
 #[derive(Default)]

@@ -20,13 +20,24 @@ fn warning(spec: &ServiceSpec) -> Option<String> {
 
 #[test]
 fn open_routes_in_place_of_a_login_are_a_danger() {
+    let closed =
+        |path| format!(r#"{{"host": "a.test", "path": "{path}", "allow_from": ["10.0.0.0/8"]}}"#);
     for (middleware, routes, is_danger) in [
-        ("basicauth.users", "a.test", true),
-        ("basicauth.users", r#"[{"host": "a.test", "allow_from": ["10.0.0.0/8"]}]"#, false),
-        ("compress", "a.test", false),
+        ("login", "a.test".to_owned(), true),
+        ("login", "other.test".to_owned(), true),
+        ("sso@file", "a.test".to_owned(), true),
+        ("login", format!(r#"["a.test", {}]"#, closed("/metrics")), true),
+        ("login", format!(r#"["a.test", {}]"#, closed("/admin")), false),
+        ("zip", "a.test".to_owned(), false),
     ] {
-        let key = format!("traefik.http.middlewares.m.{middleware}");
-        let labels = [(key, "x".to_owned()), (RouteSpec::LABEL.to_owned(), routes.to_owned())];
+        let labels = [
+            ("traefik.http.routers.a.rule", "Host(`a.test`) && PathPrefix(`/admin`)"),
+            ("traefik.http.routers.a.middlewares", middleware),
+            ("traefik.http.middlewares.login.basicauth.users", "x"),
+            ("traefik.http.middlewares.zip.compress", "true"),
+            (RouteSpec::LABEL, &routes),
+        ];
+        let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned()));
         let (labels, mut found) =
             (std::collections::BTreeMap::from(labels).into(), Warnings::default());
         check(&ServiceSpec { labels, ..ServiceSpec::default() }, &mut found);
