@@ -31,15 +31,22 @@ fn warning(service: &str, listed: &str, is_local: bool) -> Option<skep_api::Note
     (count > 0).then(|| warnings::unapplied_migrations(service, count, apps.join(", "), context))
 }
 
-#[test]
-fn only_unapplied_migrations_are_named() {
-    let listed =
-        "[X]  auth.0001_initial\n[ ]  shop.0001_initial\n[ ]  shop.0002_a\n[ ]  blog.0001_b\n";
-    let note = warning("a_web", listed, true).unwrap();
-    let lines = Vec::from_iter(note.lines());
-    assert_eq!(lines[0], "Warning: the database of a_web lacks migrations: 3 of blog, shop");
-    assert!(lines[1].ends_with(": skep --context up service run a_web python manage.py migrate"));
-    assert_eq!(warning("a_web", "[X]  auth.0001_initial\n", false), None);
-    assert_eq!(warning("a_web", "(no migrations)\n", false), None);
-    assert!(warning("a_web", "", false).unwrap().contains("were not checked"));
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unapplied_migrations_are_named() {
+        let listed =
+            "[X]  auth.0001_initial\n[ ]  shop.0001_initial\n[ ]  shop.0002_a\n[ ]  blog.0001_b\n";
+        let note = warning("a_web", listed, true).unwrap();
+        let lines = Vec::from_iter(note.lines());
+        assert_eq!(lines[0], "Warning: the database of a_web lacks migrations: 3 of blog, shop");
+        assert!(
+            lines[1].ends_with(": skep --context up service run a_web python manage.py migrate")
+        );
+        assert_eq!(warning("a_web", "[X]  auth.0001_initial\n", false), None);
+        assert_eq!(warning("a_web", "(no migrations)\n", false), None);
+        assert!(warning("a_web", "", false).unwrap().contains("were not checked"));
+    }
 }

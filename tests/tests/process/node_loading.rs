@@ -87,14 +87,6 @@ fn modules_load_as_in_node_in_javascript() -> Result<()> {
         ensure!(message != "Loaded image" || !output.contains("Warning"), "{output}");
     }
 
-    let preload = r#"mkdir hook; cd hook; echo 'console.log(1)' > a.js
-        echo '{"scripts": {"start": "node -r absent-guard a.js"}}' > package.json; ! skep build -t app:2 2>&1"#;
-    let refused = shell(&daemon, preload)?;
-    ensure!(
-        refused.contains("absent-guard is not loaded") && refused.contains("SKEP_ACCEPT="),
-        "{refused}"
-    );
-
     let typescript = "skep build -t app:3 workspace/app >&2; skep run --rm app:3 node src/index.ts";
     assert_eq!(
         shell(&daemon, typescript)?,
@@ -115,6 +107,19 @@ fn late_imports_settle_and_omitted_packages_are_not_found_in_javascript() -> Res
     assert_eq!(
         shell(&daemon, "skep run --rm app:1 node optional.cjs")?,
         "MODULE_NOT_FOUND MODULE_NOT_FOUND MODULE_NOT_FOUND ERR_MODULE_NOT_FOUND ENOENT\n"
+    );
+    Ok(())
+}
+
+#[test]
+fn a_missing_preload_stops_the_build_in_javascript() -> Result<()> {
+    let daemon = with_projects()?;
+    let preload = r#"mkdir hook; cd hook; echo 'console.log(1)' > a.js
+        echo '{"scripts": {"start": "node -r absent-guard a.js"}}' > package.json; ! skep build -t app:2 2>&1"#;
+    let refused = shell(&daemon, preload)?;
+    ensure!(
+        refused.contains("absent-guard is not loaded") && refused.contains("SKEP_ACCEPT="),
+        "{refused}"
     );
     Ok(())
 }

@@ -55,8 +55,10 @@ pub(super) fn add_variable_names(app: &JavaScriptApp, project: &Path, copy: &Pat
     write_unsynced(&to, only_names(&decode(&read(&from)?)))
 }
 
-/// Begins a line with a warning in the output of [`pack`].
-pub(super) const WARNING: &str = "warning\t";
+/// Those in the `output` of [`pack`].
+pub(super) fn warnings_in(output: &str) -> impl Iterator<Item = &str> {
+    output.lines().filter_map(|it| it.strip_prefix("warning\t"))
+}
 
 /// A function that compiles the app. Its output ends with the directory of its packages, which resolve from `installed`.
 /// With `may_ask`, the output is empty if the app needs `devDependencies` that are not there.

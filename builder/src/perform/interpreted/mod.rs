@@ -259,8 +259,7 @@ pub(super) async fn javascript(
         let output = blocking(packing).await?;
         match output.lines().next_back() {
             Some(deps) => {
-                let said = output.lines().filter_map(|it| it.strip_prefix(javascript::WARNING));
-                job.relay(said, warnings::of_javascript)?;
+                job.relay(javascript::warnings_in(&output), warnings::of_javascript)?;
                 break PathBuf::from(deps);
             }
             None if may_ask => may_ask = false,
@@ -273,10 +272,8 @@ pub(super) async fn javascript(
     blocking(move || {
         let script = app.packages.unknown_script.filter(|_| installed.starts_with(&cache));
         let skipped = script.map(|name| format!("package.json: the script `{name}` does not run"));
-        Ok(with_skipped(
-            assemble(&directory, &component, &deps, built.copy, placement, unchanged)?,
-            skipped,
-        ))
+        let artifact = assemble(&directory, &component, &deps, built.copy, placement, unchanged)?;
+        Ok(with_skipped(artifact, skipped))
     })
     .await
 }
@@ -492,5 +489,14 @@ mod tests {
         assert_eq!(fs::read(&component).unwrap(), b"code");
         assert!(!directory.path().join("work/partial").exists());
         assert_eq!(failing.component(directory.path(), |_| {}).unwrap(), component);
+    }
+
+    #[test]
+    fn each_danger_of_the_build_scripts_is_declared() {
+        let all = python::SOURCES.iter().chain(javascript::SOURCES);
+        let calls = all.flat_map(|it| it.1.split("danger(\"").skip(1));
+        let kinds = Vec::from_iter(calls.filter_map(|it| it.split('"').next()));
+        let is_declared = |kind: &&str| warnings::of_script(&format!("{kind}\ttext")).is_some();
+        assert!(!kinds.is_empty() && kinds.iter().all(is_declared), "{kinds:?}");
     }
 }

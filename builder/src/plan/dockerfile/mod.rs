@@ -163,11 +163,8 @@ impl Layout {
             layout.files.extend(named);
         }
         if base == Base::Python && layout.files.keys().any(|it| it.ends_with(packages::INSTALLED)) {
-            report.unknown(
-                &layout.origin,
-                "a Python image gets no packages from npm",
-                warnings::NO_MODULES,
-            );
+            let text = "a Python image gets no packages from npm";
+            report.unknown(&layout.origin, text, warnings::NO_MODULES);
         }
         (layout.pending, layout.generators) = (installs.pending, installs.generators);
         Ok(layout)

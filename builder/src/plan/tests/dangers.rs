@@ -234,7 +234,8 @@ fn washs_secrets_become_secrets_or_stop_the_build() {
     assert!(component.secrets.iter().map(|it| &it.target.name).eq(["A", "B"]));
     assert!(spec.secrets.iter().map(|it| it.data.expose()).eq([b"one", b"two"]));
     assert_eq!(key(&plan_in(reading.path(), "").1), None);
-    assert!(key(&plan_in(project(settings).path(), "").1).is_some());
+    let unaware = project(&settings.replace(", file: s.env", ""));
+    assert!(key(&plan_in(unaware.path(), "").1).is_some());
 }
 
 struct AnyFile;

@@ -13,7 +13,7 @@ use skep_api::variables::{SKEP_COMPANION, SKEP_CREATE_DIRECTORIES, SKEP_ENTRY_SC
 use skep_api::{CollectMap, EntryScript};
 
 use super::{Invocation, Launch, PORT, Planner, Start};
-use crate::diagnostics::{Origin, Report, warnings};
+use crate::diagnostics::{Effect, Origin, Report, warnings};
 use crate::formats::script::{self, Expansion, Variables};
 use crate::plan::dockerfile::{Base, files, skipped};
 use crate::plan::follow::{self, Command, Usage, is_among};
@@ -65,6 +65,15 @@ pub(super) struct Script {
     pub(super) earlier: Vec<Program>,
     /// The main program, and the other servers that the script may start instead.
     pub(super) mains: Vec<Program>,
+}
+
+impl Script {
+    /// If the reader knows all that it does, each of its steps is judged by itself. It knows background jobs.
+    fn effect_of_skipping(&self) -> Effect {
+        let mut commands = self.earlier.iter().chain(&self.mains).map(|it| &it.command);
+        let is_known = self.doubt.is_none() || commands.any(|it| it.is_background || it.is_beside);
+        if is_known { warnings::SPLIT_SCRIPT } else { warnings::NO_SCRIPT }
+    }
 }
 
 impl Ability {
@@ -278,10 +287,7 @@ impl Planner<'_> {
         if let Some((origin, text)) =
             first.and(self.obstacle(script, &all, !start.launch.command.is_empty()))
         {
-            // Without a doubt, each of its steps is known, and judged by itself.
-            let effect =
-                if script.doubt.is_some() { warnings::NO_SCRIPT } else { warnings::SPLIT_SCRIPT };
-            report.unknown(&origin, text, effect);
+            report.unknown(&origin, text, script.effect_of_skipping());
             first = None;
         }
         let (mut skipped, mut guard) = (Vec::new(), None::<Usage>);
@@ -299,11 +305,8 @@ impl Planner<'_> {
                 }
                 Ability::Command(words) if *is_certain && guard.is_none() && has_service => {
                     if !self.is_known(step, words) {
-                        report.list(
-                            origin,
-                            format!("`{shown}` is taken for a migration"),
-                            warnings::GUESSED_MIGRATION,
-                        );
+                        let text = format!("`{shown}` is taken for a migration");
+                        report.list(origin, text, warnings::GUESSED_MIGRATION);
                     }
                     report.choose("migration", shown, origin);
                     self.add_migration(
