@@ -53,7 +53,7 @@ pub(crate) async fn run(client: &Client, verb: args::Volume) -> CliResult<()> {
         args::Volume::Export { output, earlier, name, .. } => {
             let request = pb::VolumeByName { name: name.clone(), ..Default::default() };
             if !client.node().get_volume(request).await?.into_inner().used_by.is_empty() {
-                out::warn(crate::warnings::volume_in_use(name));
+                out::warn(crate::warnings::volume_in_use(&name));
             }
             let location = Some(pb::ArchiveLocation { volume: name, ..Default::default() });
             let request =

@@ -121,6 +121,6 @@ skep_api::warnings! {
 
     // Other commands.
     /// Each database is exported as of one transaction, but two files can be from different moments.
-    note volume_in_use(name) = "Warning: volume {name} is in use, so the archive may be inconsistent";
+    note volume_in_use(name) = "Warning: volume {name} is in use, so its files are read at different moments; each SQLite database is consistent";
     note removed_invitation(name) = "WARNING: removing invitation {name} ends its link for good.";
 }

@@ -174,8 +174,8 @@ fn a_restored_stack_gets_its_data_and_not_what_a_scale_down_left() -> Result<()>
     // Backups are listed by node ID, so the leftover's comes last.
     let other = if id("m1")? < id("w1")? { "w1" } else { "m1" };
     let file = "services:\n  db:\n    image: web:1\n    ports: ['8080:80']\n    \
-                volumes: ['data:/data']\n    x-skep: {backup_volumes: [data]}\n\
-                volumes: {data: {}}\n";
+                volumes: ['data:/data']\n    x-skep: {backup_volumes: [data]}\n    \
+                deploy: {placement: {max_replicas_per_node: 1}}\nvolumes: {data: {}}\n";
     fs::write(swarm["m1"].dir().join("shop.yml"), file)?;
     run(&format!("node update --availability pause {other}"))?;
     run("stack deploy --detach=false -c shop.yml shop")?;

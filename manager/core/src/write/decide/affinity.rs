@@ -122,9 +122,8 @@ impl<'a> Affinity<'a> {
         let at_home = home.as_ref().map(|home| location(view, home));
         let passed_over = |node: Id<Node>| {
             let volume = outdated.get(&node)?;
-            let is_reachable = !volume.is_removed
-                && !view.is_lost(volume.node)
-                && volume.copy_on(node).is_some_and(|it| !it.is_missed());
+            let is_whole = volume.copy_on(node).is_some_and(|it| !it.is_missed());
+            let is_reachable = is_whole && !volume.is_removed && !view.is_lost(volume.node);
             Some(warning::earlier_copy(&volume.name, &hostname(view, node), is_reachable))
         };
         if let Some((home, location)) = home.as_ref().zip(at_home.as_ref()) {
