@@ -125,7 +125,10 @@ fn a_component_with_files_sees_no_volume_and_has_its_own_tmp() -> Result<()> {
         (json!(["site"]), [200, 200]),
     ] {
         write_stack(&daemon, &image, port, &exposed)?;
-        daemon.run(daemon.client().current_dir(daemon.dir()).args(deploy))?.ok()?;
+        match exposed == json!(["site"]) {
+            true => daemon.skep_accepting(&deploy)?.ok()?,
+            false => daemon.run(daemon.client().current_dir(daemon.dir()).args(deploy))?.ok()?,
+        };
         for (path, status) in ["/data/count", "/tmp/count"].into_iter().zip(expected) {
             let write = if path == "/tmp/count" { "/count" } else { "/count/data" };
             wait_for(write, || http::get(port, write), |written| written.status == 200)?;
