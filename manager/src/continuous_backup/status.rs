@@ -183,6 +183,9 @@ impl Backups {
             }
         };
         status.error = failure.map(describe).unwrap_or_default();
+        for item in &mut status.items {
+            item.verdict = super::health::of_item(item, Default::default()).verdict() as u32;
+        }
         (status, subjects)
     }
 
@@ -303,9 +306,6 @@ fn items(
     }
     if dates == Dates::Confirmed {
         items.extend(known.coverage.unreported(view, settings.requested));
-    }
-    for item in &mut items {
-        item.verdict = super::health::of_item(item, Default::default()).verdict() as u32;
     }
     (items, subjects)
 }
