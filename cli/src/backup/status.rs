@@ -107,9 +107,9 @@ fn gaps(status: &pb::BackupStatus) -> Vec<String> {
     omitted(&status.omitted).into_iter().chain(offline).collect()
 }
 
-/// The section that names the volumes which are not backed up, if there are any.
-pub(super) fn omitted(volumes: &[String]) -> Option<String> {
-    section("Volumes that are not backed up:", volumes)
+/// The section that names the data which is not backed up, if there is any.
+pub(super) fn omitted(data: &[String]) -> Option<String> {
+    section("Not backed up:", data)
 }
 
 fn section(title: &str, lines: &[String]) -> Option<String> {

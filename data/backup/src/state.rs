@@ -37,7 +37,7 @@ pub struct StateHeader {
     /// Those of `volumes` that only a scale-down or a removed service had left.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub leftovers: BTreeSet<(String, Id<Node>)>,
-    /// Each volume that was not backed up, with its node and the reason, for people.
+    /// Each volume and store that was not backed up, with its place and the reason, for people.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub omitted: Vec<String>,
 }

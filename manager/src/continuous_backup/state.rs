@@ -236,7 +236,7 @@ fn describe(view: &View) -> Result<StateHeader> {
         let volumes = backup::chosen_volumes(view, node);
         header.volumes.extend(volumes.into_iter().map(|volume| (volume.name, node.id)));
     }
-    header.omitted = backup::omitted_volumes(view);
+    header.omitted = backup::omitted_data(view);
     let earlier = header.volumes.iter().filter(|it| view.describe_copy(&it.0, it.1).is_some());
     header.earlier = earlier.cloned().collect();
     let leftovers = header.volumes.iter().filter(|it| view.is_leftover_volume(&it.0, it.1));

@@ -160,7 +160,7 @@ impl Backups {
         if !settings.enabled {
             return (status, Vec::new());
         }
-        status.omitted = backup::omitted_volumes(&view);
+        status.omitted = backup::omitted_data(&view);
         let swarm_time = self.group.reader().clock.now();
         let now = Now { date: self.date(), swarm_time, instant: Instant::now() };
         let opened = self.opened.borrow().as_ref().map(|(_, session)| session.clone());

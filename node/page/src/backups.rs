@@ -26,7 +26,7 @@ pub(crate) async fn status(State(api): State<Api>) -> Result<Json<Value>, Failur
         "retention": status.retention_secs,
         "error": status.error,
         "warnings": status.warnings,
-        "omitted": Vec::from_iter(status.omitted.iter().map(|it| format!("not backed up: volume {it}"))),
+        "omitted": Vec::from_iter(status.omitted.iter().map(|it| format!("not backed up: {it}"))),
         "items": rows(&status, &lineage),
     })))
 }

@@ -17,6 +17,9 @@ use skep_api::{
 use super::{Tables, View};
 use crate::state::labels::{INVOKE_LABEL, RunOf};
 
+/// The directory in which an interpreter's tasks have a volume for temporary files.
+const TEMPORARY_VOLUME: &str = "/var/tmp";
+
 /// The options of one spec, and what follows from the rest of it.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ServiceSettings {
@@ -47,6 +50,14 @@ pub(crate) struct ServiceSettings {
 }
 
 impl ServiceSettings {
+    /// The targets of the anonymous volumes, except the one for temporary files.
+    pub(crate) fn anonymous_volumes(&self) -> impl Iterator<Item = &str> {
+        let anonymous = self.mounts.iter().filter(|(mount, _)| {
+            matches!(&mount.kind, MountKind::Volume { source, .. } if source.as_deref().is_none_or(str::is_empty))
+        });
+        anonymous.map(|(mount, _)| mount.target.as_str()).filter(|it| *it != TEMPORARY_VOLUME)
+    }
+
     /// The labels that a task's node is sent. A grant names the stack, except under
     /// [`skep_api::Compat::Swarm`], so most tasks need none.
     pub(crate) fn task_labels(

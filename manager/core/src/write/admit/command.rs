@@ -46,8 +46,6 @@ const KEPT_OPTIONS: [&str; 9] = [
     "stores",
     "upstreams",
 ];
-/// The directory in which an interpreter's tasks have a volume for temporary files.
-const TEMPORARY_VOLUME: &str = "/var/tmp";
 /// What a temporary task runs in the shell, instead of its service's program.
 const WAITING_COMMAND: [&str; 2] = ["sleep", "86400"];
 /// The longest function call. It is stored with the job.
@@ -256,15 +254,10 @@ fn job_spec(origin: &ServiceSpec, request: &CommandRequest, id: Id<Service>) -> 
 
 /// The warnings about volumes that belong to one task.
 fn unshared_volumes(view: &View, service: &Service) -> Vec<Note> {
-    let settings = view.service_settings(service);
-    let anonymous = settings.mounts.iter().filter(|(mount, _)| match &mount.kind {
-        MountKind::Volume { source, .. } => {
-            source.as_deref().is_none_or(str::is_empty) && mount.target != TEMPORARY_VOLUME
-        }
-        MountKind::Bind { .. } | MountKind::Tmpfs { .. } => false,
-    });
-    let warning = |path: &str| warnings::command_without_volume(path);
-    anonymous.map(|(mount, _)| warning(&mount.target)).collect()
+    view.service_settings(service)
+        .anonymous_volumes()
+        .map(warnings::command_without_volume)
+        .collect()
 }
 
 /// Where a command runs, and as which slot.

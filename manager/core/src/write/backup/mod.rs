@@ -28,5 +28,5 @@ pub(crate) use self::settings::admit;
 pub(crate) use self::settings::{follow_rotation, plan};
 pub use self::settings::{fork, warnings};
 pub use self::unreported::{Unreported, unreported};
-pub use self::volumes::{ChosenVolume, chosen_volumes, omitted_volumes};
+pub use self::volumes::{ChosenVolume, chosen_volumes, omitted_data};
 pub use crate::state::{BackupSettings, Rebuild};

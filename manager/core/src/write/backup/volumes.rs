@@ -65,14 +65,25 @@ pub fn chosen_volumes(view: &View, node: &Node) -> Vec<ChosenVolume> {
     verdicts(view, node).filter_map(|(_, verdict)| verdict.ok()).collect()
 }
 
-/// Each volume that is not backed up, with its node and the reason.
-pub fn omitted_volumes(view: &View) -> Vec<String> {
+/// Each volume and store that is not backed up, with its place and the reason.
+pub fn omitted_data(view: &View) -> Vec<String> {
     let omitted = view.nodes().flat_map(|node| {
         let host = &node.description.hostname;
         verdicts(view, node)
             .filter_map(move |(name, it)| Some(format!("{name}@{host}: {}", it.err()?)))
     });
-    omitted.collect()
+    let mut omitted = Vec::from_iter(omitted);
+    for service in view.services() {
+        let (name, settings) = (&service.spec.name, view.service_settings(service));
+        let volumes = settings.anonymous_volumes();
+        omitted
+            .extend(volumes.map(|it| format!("{it} of service {name}: it is an anonymous volume")));
+        let stores = settings.options.stores.iter().filter(|it| it.1.redis.is_some());
+        omitted.extend(
+            stores.map(|(it, _)| format!("store {it} of service {name}: its keys are in Redis")),
+        );
+    }
+    omitted
 }
 
 fn verdicts<'a>(
@@ -248,7 +259,7 @@ mod tests {
         assert_eq!(chosen(&swarm), "imported listed of-n1 part1 plain");
         let omitted =
             ["cache1", "scratch"].map(|it| format!("{it}@n1: it has the label skep.backup=false"));
-        assert_eq!(omitted_volumes(&swarm.view()), omitted);
+        assert_eq!(omitted_data(&swarm.view()), omitted);
 
         report(&mut swarm, Vec::new());
         assert_eq!(
@@ -258,7 +269,25 @@ mod tests {
         );
         report(&mut swarm, volumes.to_vec());
         swarm.run("node n1 label.skep.backup=false");
-        assert_eq!((chosen(&swarm).as_str(), omitted_volumes(&swarm.view()).len()), ("listed", 6));
+        assert_eq!((chosen(&swarm).as_str(), omitted_data(&swarm.view()).len()), ("listed", 6));
+    }
+
+    #[test]
+    fn anonymous_volumes_and_stores_in_redis_are_named_as_omitted() {
+        let mut swarm = cluster("node n1");
+        let stores = r#"label=skep.stores:{"cache":{"url":"redis://db"},"own":{}}"#;
+        let mut spec = service_spec("app", &["volume=data", "volume=named", stores]);
+        let MountKind::Volume { source, .. } = &mut spec.task.component.mounts[0].kind else {
+            panic!("not a volume");
+        };
+        *source = None;
+        let created = admit_create_service(&swarm.view(), spec, &mut swarm.ids).unwrap();
+        swarm.apply(created.changes);
+        let omitted = [
+            "/data of service app: it is an anonymous volume",
+            "store cache of service app: its keys are in Redis",
+        ];
+        assert_eq!(omitted_data(&swarm.view()), omitted);
     }
 
     #[test]
