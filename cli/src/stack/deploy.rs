@@ -62,7 +62,7 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
     let request = pb::DeployStackRequest {
         expires,
         expiry_lasts: args.expires.is_some(),
-        variables: found.loaded.variables.clone(),
+        variables: found.loaded.inputs.clone(),
         commit,
         message,
         base,

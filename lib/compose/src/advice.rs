@@ -1,16 +1,16 @@
 //! Warnings about valid files that probably do not mean what their author thinks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use serde_json::Value;
 use skep_api::{Note, excerpt};
 
 use crate::convert::is_misspelt_own_key;
+use crate::inputs::variables;
 use crate::load::{load_as, with_env_files};
 use crate::schema::nearest;
 use crate::{
     Compat, Dialect, Interpolation, Loaded, Options, Project, ReadFile, Service, SourceFile,
-    Warning, parse, warnings,
+    Warning, warnings,
 };
 
 /// How many names a warning lists.
@@ -29,16 +29,21 @@ pub fn advise(
         return;
     }
     let Ok(options) = with_env_files(options, read_file) else { return };
-    let mut used = BTreeMap::new();
-    for root in files.iter().filter_map(|file| parse::parse(file.text).ok()) {
-        collect_variables(&root.value(), false, &mut used);
-    }
-    let is_set = |name: &String| options.env.contains_key(name);
-    loaded.variables = used.keys().map(|name| (name.clone(), is_set(name))).collect();
-    let unset = used.into_iter().filter(|(name, is_needed)| *is_needed && !is_set(name));
-    let project = &loaded.project;
+    let unset = variables(files).into_iter();
+    let unset =
+        unset.filter(|(name, default)| default.is_none() && !options.env.contains_key(name));
     let mut notices = Vec::from_iter(list(unset.map(|it| it.0)).map(warnings::unset_variables));
-    notices.extend(other_reading(loaded, files, &options, read_file));
+    let other = other_reading(loaded, files, &options, read_file);
+    // A key of the Compose Specification changes the dialect, and with it values that the user has not edited.
+    let is_swarm = loaded.dialect == Dialect::Swarm;
+    if !is_swarm || other.is_some() {
+        loaded.inputs.insert("Compose's dialect".to_owned(), !is_swarm);
+    }
+    if options.compat == Compat::Both && (!is_swarm || other.is_some()) {
+        loaded.inputs.insert("Swarm's dialect".to_owned(), is_swarm);
+    }
+    notices.extend(other);
+    let project = &loaded.project;
     let awaited = project.migrations();
     for (name, service) in &project.services {
         let found = about_service(project, service, awaited.contains(name.as_str()));
@@ -120,46 +125,6 @@ fn settings<'a>(project: &'a Project, service: &'a Service) -> BTreeSet<(String,
         all.insert((format!("the secret {}", reference.source), place));
     }
     all
-}
-
-/// Collects `$NAME` and `${NAME}`, each with whether a use has no default. One with a default counts
-/// only within a key that `places` code or data, or opens ports.
-fn collect_variables(value: &Value, places: bool, names: &mut BTreeMap<String, bool>) {
-    match value {
-        Value::Array(items) => items.iter().for_each(|item| collect_variables(item, places, names)),
-        Value::Object(map) => {
-            for (key, item) in map {
-                let places =
-                    places || ["image", "volumes", "ports", "x-skep"].contains(&key.as_str());
-                collect_variables(item, places, names);
-            }
-        }
-        Value::String(text) => {
-            let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
-            let mut rest = text.as_str();
-            while let Some((_, after)) = rest.split_once('$') {
-                let body = after.strip_prefix('{');
-                let start = body.unwrap_or(after);
-                rest = start.trim_start_matches(is_name);
-                let name = &start[..start.len() - rest.len()];
-                if body.is_some() && !rest.starts_with('}') {
-                    // Its default is used only in some cases.
-                    let (default, after) = rest.split_once('}').unwrap_or_default();
-                    let inner = default.split('$').skip(1).map(|it| it.trim_start_matches('{'));
-                    let inner = inner.filter_map(|it| it.split(|c: char| !is_name(c)).next());
-                    for name in inner.chain([name]).filter(|_| places) {
-                        names.entry(name.to_owned()).or_default();
-                    }
-                    rest = after;
-                } else if name.is_empty() {
-                    rest = rest.strip_prefix('$').unwrap_or(rest);
-                } else {
-                    names.insert(name.to_owned(), true);
-                }
-            }
-        }
-        _ => {}
-    }
 }
 
 fn list(items: impl Iterator<Item = String>) -> Option<String> {

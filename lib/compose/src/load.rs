@@ -100,8 +100,9 @@ pub struct Loaded {
     pub warnings: Vec<Warning>,
     /// The dialect used.
     pub dialect: Dialect,
-    /// The variables whose absence could be a slip, each with whether it is set. [`advise`](crate::advise) finds them.
-    pub variables: BTreeMap<String, bool>,
+    /// The inputs whose absence could be a slip, each with whether it is there. [`add_inputs`](crate::add_inputs) and
+    /// [`advise`](crate::advise) find them.
+    pub inputs: BTreeMap<String, bool>,
 }
 
 /// Loads compose files; each overrides the earlier ones.
@@ -277,7 +278,7 @@ impl Loader<'_> {
         project.version = self.version.unwrap_or_default();
         let notices = self.decoder.notices.into_iter().map(Warning::Notice);
         let warnings = notices.chain(self.ignored.into_warnings(&project)).collect();
-        Ok(Loaded { project, warnings, dialect: self.dialect, variables: BTreeMap::new() })
+        Ok(Loaded { project, warnings, dialect: self.dialect, inputs: BTreeMap::new() })
     }
 
     /// The files of a project as one tree.

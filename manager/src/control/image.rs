@@ -168,6 +168,14 @@ impl Found {
         }
     }
 
+    pub(super) fn warn_or_stop(&mut self, finding: Option<Result<Note, Danger>>) {
+        match finding {
+            Some(Ok(note)) => self.warn(note),
+            Some(Err(danger)) if !self.dangers.contains(&danger) => self.dangers.push(danger),
+            _ => {}
+        }
+    }
+
     /// Records the workload of a pinned image that this manager holds.
     pub(crate) fn describe(&mut self, images: &dyn ResolveImage, pinned: &str) {
         self.workloads.extend(images.known(pinned).map(|workload| (pinned.to_owned(), workload)));

@@ -227,7 +227,7 @@ impl Inner {
                 admit_update_service(&view, id, request.version, first)?;
                 if let Some(stack) = before.spec.labels.get(skep_api::STACK_LABEL) {
                     let (whole, own) = (self.group.reader().view(), self.stack.as_deref());
-                    found.warnings.extend(revision::keep_own_build(&whole, own, stack, &mut spec));
+                    found.warn_or_stop(revision::keep_own_build(&whole, own, stack, &mut spec));
                 }
                 self.pin(lookup, &mut spec, Some(before), &mut found).await?;
                 let autoscales = before.spec.autoscale().and(spec.autoscale()).is_some();
@@ -344,9 +344,7 @@ impl Inner {
         (found.is_deploy, found.configs) = (true, stack.configs.clone());
         let (whole, scope) = (self.group.reader().view(), self.stack.as_deref());
         for spec in &mut stack.services {
-            if let Some(warning) = revision::keep_own_build(&whole, scope, &stack.stack, spec) {
-                found.warn(warning);
-            }
+            found.warn_or_stop(revision::keep_own_build(&whole, scope, &stack.stack, spec));
             self.pin(lookup, spec, view.service_named(&spec.name), found).await?;
         }
         stack.secrets.append(&mut found.secrets);

@@ -266,6 +266,7 @@ fn convert(
     let options = Options { env, working_dir: DIRECTORY.to_owned(), ..Options::default() };
     let mut loaded = skep_compose::load(&sources, &options, files)?;
     skep_compose::advise(&mut loaded, &sources, &options, files);
+    skep_compose::add_inputs(&mut loaded, &sources, &options, files);
     let in_file = &loaded.project.name;
     let stack = discover::name(Some(stack.trim()), &options.env, DIRECTORY, in_file, files)?;
     let stack = stack.ok_or_else(|| {
@@ -284,7 +285,7 @@ fn convert(
         prune: *prune,
         dry_run: *then == Then::Tell,
         with_values: *then == Then::Tell,
-        variables: loaded.variables.clone(),
+        variables: loaded.inputs.clone(),
         expires: loaded.project.expires()?.filter(|it| !it.is_empty()).map(str::to_owned),
         ..Default::default()
     };

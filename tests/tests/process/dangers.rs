@@ -67,13 +67,54 @@ fn a_shell_without_the_last_deploys_variables_changes_nothing() -> Result<()> {
     };
     let all = [("KEY", "sesame"), ("DATA", "live"), ("LEVEL", "debug")];
     deploy(&all)?.ok()?;
-    for (set, missing) in [(&all[1..], "lacks them: KEY\n"), (&all[..1], "lacks them: DATA\n")] {
-        let refused = deploy(set)?;
-        ensure!(refused.danger_keys().is_ok() && refused.stderr.contains(missing), "{refused:?}");
+    let [key, data, level] = all;
+    for (set, missing) in [
+        ([data, level, level], "KEY"),
+        ([key, ("DATA", ""), level], "DATA"),
+        ([key, data, data], "LEVEL"),
+    ] {
+        lacks(&deploy(&set)?, missing)?;
     }
-    deploy(&all[..2])?.ok()?;
+    deploy(&[key, data, ("LEVEL", "info")])?.ok()?;
     assert_eq!(variables(&daemon)?, "[KEY=shop-sesame LEVEL=info]\n");
-    deploy(&[all[0], ("DATA", "")])?.ok().map(drop)
+    deploy(&[("KEY", "new"), data])?.ok().map(drop)
+}
+
+fn lacks(refused: &Finished, input: &str) -> Result<()> {
+    let is_named = refused.stderr.contains(&format!("lacks them: {input}\n"));
+    ensure!(refused.danger_keys().is_ok() && is_named, "{refused:?}");
+    Ok(())
+}
+
+#[test]
+fn a_directory_without_the_last_deploys_files_changes_nothing() -> Result<()> {
+    let daemon = swarm()?;
+    let put = |name: &str, text: &str| fs::write(daemon.dir().join(name), text);
+    let remove = |name: &str| fs::remove_file(daemon.dir().join(name));
+    let deploy =
+        |args: &[&str]| skep(&daemon, &[&["stack", "deploy", "-d", "s"], args].concat(), "");
+    let files = |files: &str| format!("services: {{web: {{image: 'web:1', env_file: [{files}]}}}}");
+    put("compose.yaml", &files("{path: live.env, required: false}"))?;
+    put("live.yaml", "services: {web: {environment: {MODE: live}}}")?;
+    put("live.env", "DATABASE=live")?;
+    let both = ["-c", "compose.yaml", "-c", "live.yaml"];
+    deploy(&both)?.ok()?;
+    lacks(&deploy(&[])?, "file live.yaml")?;
+    remove("live.env")?;
+    lacks(&deploy(&both)?, "env_file live.env")?;
+    assert_eq!(variables(&daemon)?, "[DATABASE=live MODE=live]\n");
+
+    // Swarm keeps the quotes, and `name` is a key of Compose's dialect.
+    put("live.env", "DATABASE=\"live\"")?;
+    put("compose.yaml", &files("live.env"))?;
+    lacks(&deploy(&both[..2])?, "Compose's dialect")?;
+    deploy(&["-c", "compose.yaml", "--compat=swarm"])?.ok()?;
+    deploy(&[])?.ok()?;
+    put("compose.yaml", &format!("name: s\n{}", files("live.env")))?;
+    lacks(&deploy(&[])?, "Swarm's dialect")?;
+    deploy(&["--compat=spec"])?.ok()?;
+    assert_eq!(variables(&daemon)?, "[DATABASE=live]\n");
+    Ok(())
 }
 
 #[test]

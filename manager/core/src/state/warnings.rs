@@ -5,8 +5,11 @@ skep_api::warnings! {
     danger emptied_variable(service, variable) = "service {service}: this change removes the value of the variable \
         {variable}",
         fix "set the variable that {variable} is read from, in your shell or in `.env`, or remove {variable} from the file";
-    danger unset_variables(stack, names) = "the last deploy of stack {stack} had these variables, and this one lacks them: {names}",
-        fix "set them in your shell or in `.env`, to their earlier values or to the ones that you now want";
+    danger unset_variables(stack, names) = "the last deploy of stack {stack} had these inputs, and this one lacks them: {names}",
+        fix "deploy from the same shell and directory, or state what you now want: each variable's value, the files \
+        with -c, or the dialect with --compat";
+    danger image_of_other_stack(name, owner, digest) = "image {name} was built for {owner}",
+        fix "deploy with --build or --images-from, or name that build as {name}@{digest}";
     danger moved_bind(service, new, old, target) = "service {service}: this change mounts {new} instead of {old} at \
         {target}; no file is copied",
         fix "deploy from the earlier directory, or move the mount first with `service update --mount-add`";
@@ -111,7 +114,6 @@ skep_api::warnings! {
     note unpinned_changes(host, names) = "unchanged, because they are not global services of {host} in both \
         revisions: {names}";
     note failed_revision(shown) = "{shown} failed when it was deployed";
-    note image_of_other_stack(name, owner) = "image {name} was built for {owner}; --build builds this project";
     note own_build_kept(name, owner, stack, digest) = "image {name} was last built for {owner}, so stack {stack} \
         keeps its own; deploy with --build, or name that build as {name}@{digest}";
     note migration_stays(name) = "migration {name} is not rolled back";

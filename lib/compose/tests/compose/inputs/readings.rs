@@ -138,3 +138,14 @@ fn stack_deploy_names_the_credentials_and_data_that_compose_reads_differently() 
         assert_eq!(read(&same, compat).unwrap().1, "");
     }
 }
+
+#[test]
+fn a_writable_mount_of_the_projects_directory_is_an_input() {
+    let text = "services: {web: {image: web, volumes: ['.:/data', './logs:/logs', '..:/all:ro']}}";
+    let sources = [SourceFile { name: "compose.yaml", text }];
+    let options = Options { working_dir: "/srv/ci/../shop".to_owned(), ..Options::default() };
+    let mut loaded = load(&sources, &options, &FILES).unwrap();
+    skep_compose::add_inputs(&mut loaded, &sources, &options, &FILES);
+    let inputs = Vec::from_iter(loaded.inputs.iter().map(|(name, is_there)| (&**name, *is_there)));
+    assert_eq!(inputs, [("directory *", false), ("directory /srv/shop", true)]);
+}

@@ -129,7 +129,7 @@ impl Record for StackExpiry {
     const KIND: &'static str = "stack-expiry";
 }
 
-/// The names of the variables that were set at a stack's last deploy. Stored under the stack's name, and owned by it.
+/// The names of the variables and other inputs that the client had at a stack's last deploy. Stored under the stack's name, and owned by it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StackVariables {
     pub(crate) names: BTreeSet<String>,

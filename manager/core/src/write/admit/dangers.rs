@@ -9,13 +9,13 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{Danger, Error, Note, Result, Service, ServiceSpec, Warnings, excerpt};
+use skep_api::{Danger, Error, Note, Result, Service, ServiceSpec, Warnings};
 
 use crate::state::{Change, StackVariables, View, name_some, warnings};
 
-/// The variables that are remembered for a stack, and the length of their names. Real files have a few dozen.
+/// The inputs that are remembered for a stack, and the length of their names. Real files have a few dozen.
 const VARIABLES_MAX: usize = 200;
-const NAME_BYTES_MAX: usize = 100;
+const NAME_BYTES_MAX: usize = 255;
 
 /// Applies the table's first row to the warnings about a new version of `stored`, whose present
 /// version has the dangers `earlier`.
@@ -35,7 +35,7 @@ pub fn take_accepted<'a>(specs: impl IntoIterator<Item = &'a mut ServiceSpec>) -
     Vec::from_iter(specs.into_iter().filter_map(|it| it.labels.remove(Danger::LABEL))).join(",")
 }
 
-/// Remembers which of the `variables` in a stack's file were set.
+/// Remembers which inputs of a stack's files the client had: variables, and `KIND NAME` for others.
 pub(crate) fn record_variables(
     view: &View,
     stack: &str,
@@ -52,8 +52,8 @@ pub(crate) fn record_variables(
     }
 }
 
-/// The danger of a deploy from a shell that lacks variables of the last one. Any part of a spec can then
-/// differ, such as a volume's name, a port's address or half of a key.
+/// The danger of a deploy from a shell or directory that lacks inputs of the last one. Any part of a spec can
+/// then differ, such as a volume's name, a port's address or half of a key. `KIND *` stands for the unlisted ones of a kind.
 pub(crate) fn unset_variables(
     view: &View,
     stack: &str,
@@ -64,8 +64,10 @@ pub(crate) fn unset_variables(
     let mut updated =
         changes.iter().filter_map(Change::written_service).filter_map(|it| view.service(it.id));
     let version = updated.next().map(version_of)?;
-    let unset = stored.iter().filter(|name| variables.get(*name) == Some(&false));
-    let names = name_some(unset.map(|it| excerpt(it).escape_debug().to_string()))?;
+    let others = |name: &str| variables.get(&format!("{} *", name.split_once(' ')?.0));
+    let unset =
+        stored.iter().filter(|it| variables.get(*it).or_else(|| others(it)) == Some(&false));
+    let names = name_some(unset.map(|it| it.replace(char::is_control, " ")))?;
     Some(warnings::unset_variables(stack, names).at(version))
 }
 

@@ -3,10 +3,10 @@
 //! | a deploy or a service's update names a tag whose image was built for | the service gets |
 //! |---|---|
 //! | this stack or none | that image |
-//! | another stack | the image that this stack runs under the tag, with a warning |
-//! | ... and this stack runs none | that image, with a warning |
+//! | another stack | the image that this stack runs under the tag, with a note |
+//! | ... and this stack runs none | nothing: it is a danger, because the image may be of another project |
 
-use skep_api::{Digest, Image, Note, ServiceSpec};
+use skep_api::{Danger, Digest, Image, Note, ServiceSpec};
 
 use super::members;
 use crate::state::{BuiltImage, Change, View, warnings};
@@ -40,13 +40,13 @@ pub fn admit_build(
     (changes, format!("{name}@{digest}"))
 }
 
-/// Applies the table to a service that `stack` deploys or updates, and returns the warning.
+/// Applies the table to a service that `stack` deploys or updates, and returns its note or danger.
 pub fn keep_own_build(
     view: &View,
     scope: Option<&str>,
     stack: &str,
     spec: &mut ServiceSpec,
-) -> Option<Note> {
+) -> Option<Result<Note, Danger>> {
     let stated = &spec.task.component.image;
     let listed = view.image_named(&tagged(stated)).filter(|_| !stated.contains('@'))?;
     let Image { name, info, meta, .. } = listed;
@@ -63,9 +63,9 @@ pub fn keep_own_build(
     let users = members(view, stack).map(|it| (it.spec.name == spec.name, &it.spec.task.component));
     let users = users.filter(|(_, it)| it.image.contains('@') && tagged(&it.image) == *name);
     let Some((_, own)) = users.max_by_key(|(is_same, _)| *is_same) else {
-        return Some(warnings::image_of_other_stack(name, owner));
+        return Some(Err(warnings::image_of_other_stack(name, owner, info.digest)));
     };
     spec.task.component.image.clone_from(&own.image);
     (pinned_digest(&own.image) != Some(info.digest))
-        .then(|| warnings::own_build_kept(name, owner, stack, info.digest))
+        .then(|| Ok(warnings::own_build_kept(name, owner, stack, info.digest)))
 }

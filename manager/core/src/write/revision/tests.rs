@@ -373,11 +373,13 @@ fn a_stack_keeps_its_own_build_of_a_tag_that_another_stack_has_built() {
         }
         let mut spec = service_spec("s_web", &["image=app"]);
         let warning = keep_own_build(&swarm.view(), None, STACK, &mut spec)
-            .map(String::from)
+            .map(|it| it.map_or_else(|it| format!("refused: {}", it.into_note()), String::from))
             .unwrap_or_default();
         (crate::pinned_digest(&spec.task.component.image).map(|it| it.0[0]), warning)
     };
-    assert!(build("preview", 1).1.contains("was built for stack preview"));
+    assert!(
+        build("preview", 1).1.starts_with("refused: image app:latest was built for stack preview")
+    );
     assert_eq!(build(STACK, 2), (None, String::new()));
     let (kept, warning) = build("preview", 3);
     assert_eq!(kept, Some(2));
