@@ -168,7 +168,7 @@ impl Found {
         }
     }
 
-    pub(super) fn warn_or_stop(&mut self, finding: Option<Result<Note, Danger>>) {
+    pub(super) fn warn_or_stop(&mut self, finding: Option<std::result::Result<Note, Danger>>) {
         match finding {
             Some(Ok(note)) => self.warn(note),
             Some(Err(danger)) if !self.dangers.contains(&danger) => self.dangers.push(danger),
