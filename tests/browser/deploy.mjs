@@ -76,6 +76,9 @@ await button("Show what changes").click();
 await page.getByRole("alert").filter({ hasText: "not among the chosen files: secrets/key.bin" }).waitFor();
 await page.getByLabel(/drop or choose/).setInputFiles("shop/secrets/key.bin");
 await button("Leave out key.bin").waitFor();
+await button("Show what changes").click();
+await page.getByRole("alert").filter({ hasText: "this one lacks them: MODE" }).waitFor();
+await text.fill(APP.replace("${MODE:-unset}", "unset") + FILES);
 await preview();
 await page.getByText("environment.MODE: directory → unset").waitFor();
 

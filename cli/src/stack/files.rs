@@ -285,14 +285,12 @@ fn load_as(default: Compat, args: &ComposeFiles, interpolation: Interpolation) -
     let loaded = skep_compose::load(&sources, &options, &included);
     let mut loaded = loaded.map_err(skep_api::Error::from)?;
     skep_compose::advise(&mut loaded, &sources, &options, &Files);
-    let named = texts.iter().map(|it| &it.0).filter(|it| *it != "-" && !is_marker(it));
+    let named = texts.iter().map(|it| &it.0).filter(|it| !is_marker(it));
     let named = named.filter_map(|it| Path::new(it).file_name());
-    loaded.inputs.extend(named.map(|it| (format!("file {}", it.display()), true)));
+    loaded.inputs.extend(named.map(|it| (format!("file {}", it.display()), it != "-")));
     loaded.inputs.extend(args.files.is_empty().then(|| ("file *".to_owned(), false)));
     let texts: Vec<_> = included.0.into_inner().into_iter().chain(texts).collect();
-    if compat != Compat::Swarm {
-        skep_compose::add_inputs(&mut loaded, &self::sources(&texts), &options, &Files);
-    }
+    skep_compose::add_inputs(&mut loaded, &self::sources(&texts), &options, &Files);
     let given = texts.iter().map(|(name, _)| name).filter(|name| !is_marker(name));
     let secrets = loaded.project.secrets.values().map(|secret| &secret.file);
     let secrets = secrets.filter(|file| !file.is_empty());

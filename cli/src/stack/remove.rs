@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use skep_wire::pb;
 
-use super::{list_services, note_nothing_found, print_actions};
+use super::{list_services, note_nothing_found, of_stack, print_actions};
 use crate::backup_save::last_backup;
 use crate::client::Client;
-use crate::error::{CliResult, Errors};
+use crate::error::{CliError, CliResult, Errors};
 use crate::out;
 
 /// The pause between two checks doubles from the first of these to the second. Most tasks end at once.
@@ -22,7 +22,6 @@ const WAIT_MAX: Duration = Duration::from_secs(120);
 pub(super) async fn run(client: &Client, stacks: &[String], detach: bool) -> CliResult<()> {
     let mut errors = Errors::default();
     for stack in stacks {
-        let ids = list_services(client, stack).await?.iter().map(|s| s.id.to_string()).collect();
         let request = pb::RemoveStackRequest { stack: stack.clone() };
         match client.control().remove_stack(request).await {
             Ok(done) => {
@@ -33,7 +32,7 @@ pub(super) async fn run(client: &Client, stacks: &[String], detach: bool) -> Cli
                 print_actions(&actions)?;
                 if !detach {
                     let ended = async {
-                        tasks_ended(client, ids).await?;
+                        tasks_ended(client, stack).await?;
                         if !actions.is_empty() {
                             last_backup(client, stack).await;
                         }
@@ -43,7 +42,7 @@ pub(super) async fn run(client: &Client, stacks: &[String], detach: bool) -> Cli
                         ended = Box::pin(ended) => ended?,
                         _ = tokio::signal::ctrl_c() => {
                             out::note("Operation continuing in background.");
-                            return Err(crate::error::CliError::silent(crate::interrupt::CODE_INTERRUPTED));
+                            return Err(CliError::silent(crate::interrupt::CODE_INTERRUPTED));
                         }
                     }
                 }
@@ -54,26 +53,28 @@ pub(super) async fn run(client: &Client, stacks: &[String], detach: bool) -> Cli
     errors.into_result()
 }
 
-pub(super) async fn tasks_ended(client: &Client, ids: Vec<String>) -> CliResult<()> {
-    if ids.is_empty() {
-        return Ok(());
-    }
+/// Waits for the tasks of a stack without services, also if an earlier command removed those.
+pub(super) async fn tasks_ended(client: &Client, stack: &str) -> CliResult<()> {
     let started = Instant::now();
-    // The services are gone, but their IDs still select their tasks.
-    let request = pb::ListTasksRequest { services: ids, without_specs: true, ..Default::default() };
+    let request = pb::ListTasksRequest {
+        labels: vec![of_stack(stack)],
+        without_specs: true,
+        ..Default::default()
+    };
     let mut pause = PAUSE_MIN;
     loop {
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(PAUSE_MAX);
         let left = client.control().list_tasks(request.clone()).await?.into_inner().tasks.len();
-        if left == 0 {
+        // A later deploy may have created the stack again.
+        if left == 0 || !list_services(client, stack).await?.is_empty() {
             return Ok(());
         }
         if started.elapsed() >= WAIT_MAX {
-            out::note(&format!(
-                "{left} tasks have not stopped yet: `skep node ls` shows which nodes are down"
-            ));
-            return Ok(());
+            let message =
+                format!("stack {stack} is removed, but {left} of its tasks have not stopped yet");
+            let hint = "`skep node ls` shows which nodes are down";
+            return Err(CliError::new(message).hint(hint).code(crate::progress::CODE_TIMEOUT));
         }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::load::with_env_files;
-use crate::{Loaded, Options, ReadFile, SourceFile, parse, path};
+use crate::{Compat, Loaded, Options, ReadFile, SourceFile, parse, path};
 
 /// Adds the variables that `files` use to the inputs of `loaded`, and its optional env files and the bind
 /// mounts of its directory.
@@ -17,7 +17,11 @@ pub fn add_inputs(
     options: &Options,
     read_file: &dyn ReadFile,
 ) {
-    let Ok(options) = with_env_files(options, read_file) else { return };
+    // Docker's dialect reads no `.env`.
+    let options = match options.compat {
+        Compat::Swarm => options.clone(),
+        _ => with_env_files(options, read_file).unwrap_or_else(|_| options.clone()),
+    };
     let (inputs, dir) = (&mut loaded.inputs, &path::absolute(&options.working_dir, "."));
     for (name, default) in variables(files) {
         // CI systems export a missing secret as an empty value. The default's own value can be omitted later.

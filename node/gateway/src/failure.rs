@@ -45,6 +45,12 @@ impl Failure {
         self
     }
 
+    /// The same if the fix is a command for a volume, which Docker's client does not have.
+    pub(crate) fn with_data_hint(self) -> Self {
+        let is_for_volume = self.hint.as_ref().is_some_and(|it| it.contains("`skep volume "));
+        if is_for_volume { self.with_hint_in_message() } else { self }
+    }
+
     /// No task has this name.
     pub(crate) fn no_container(name: &str) -> Self {
         let name: String = name.chars().take(128).collect();

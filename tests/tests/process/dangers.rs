@@ -80,6 +80,43 @@ fn a_shell_without_the_last_deploys_variables_changes_nothing() -> Result<()> {
     deploy(&[("KEY", "new"), data])?.ok().map(drop)
 }
 
+#[test]
+fn missing_variables_stop_a_rename_and_a_deploy_after_a_rollback() -> Result<()> {
+    let daemon = swarm()?;
+    let deploy = |name: &str, set: &[(&str, &str)], flags: &[&str]| {
+        write(
+            &daemon,
+            &format!("{name}: {{image: 'web:1', environment: {{KEY: '${{KEY:-test}}'}}}}"),
+        )?;
+        let mut client = daemon.client();
+        daemon.run(
+            client.current_dir(daemon.dir()).envs(set.iter().copied()).args(DEPLOY).args(flags),
+        )
+    };
+    deploy("web", &[("KEY", "sesame")], &["--compat=swarm"])?.ok()?;
+    lacks(&deploy("renamed", &[], &["--prune"])?, "KEY")?;
+    let keys = deploy("web", &[], &[])?.danger_keys()?;
+    deploy("web", &[("SKEP_ACCEPT", &keys)], &[])?.ok()?;
+    assert_eq!(variables(&daemon)?, "[KEY=test]\n");
+    daemon.skep(&["stack", "rollback", "--detach", "s"])?.ok()?;
+    lacks(&deploy("web", &[("SKEP_ACCEPT", &keys)], &[])?, "KEY")?;
+    assert_eq!(variables(&daemon)?, "[KEY=sesame]\n");
+    Ok(())
+}
+
+#[test]
+fn a_repeated_removal_waits_for_the_stacks_tasks() -> Result<()> {
+    let daemon = swarm()?;
+    daemon.load("lifecycle", "lifecycle:1")?;
+    write(&daemon, "web: {image: 'lifecycle:1', command: [never], stop_grace_period: 3s}")?;
+    skep(&daemon, &DEPLOY, "")?.ok()?;
+    daemon.wait_running("s_web", 1)?;
+    daemon.skep(&["stack", "rm", "--detach", "s"])?.ok()?;
+    daemon.skep(&["stack", "rm", "s"])?.ok()?;
+    assert_eq!(daemon.skep(&["stack", "ps", "-q", "s"])?.stdout, "");
+    Ok(())
+}
+
 fn lacks(refused: &Finished, input: &str) -> Result<()> {
     let is_named = refused.stderr.contains(&format!("lacks them: {input}\n"));
     ensure!(refused.danger_keys().is_ok() && is_named, "{refused:?}");

@@ -204,7 +204,9 @@ fn every_node_serves_routes_alike_and_an_update_fails_no_request() -> Result<()>
     swarm.load("rt-http", "handler:1")?;
     manager.load("http-socket", "socket:1")?;
     manager.skep_input(&["secret", "create", "users", "-"], PASSWORDS[0].0.as_bytes())?.ok()?;
-    manager.skep_input(&["stack", "deploy", "-c", "-", "site"], STACK.as_bytes())?.ok()?;
+    // One service has both open routes and a protected one.
+    std::fs::write(manager.dir().join("site.yml"), STACK)?;
+    manager.skep_accepting(&["stack", "deploy", "-c", "site.yml", "site"])?.ok()?;
     let endpoints = [(80, "handler.test"), (80, "socket.test"), (8080, "any")];
     for node in NODES {
         for (port, host) in endpoints {

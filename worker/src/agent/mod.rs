@@ -233,6 +233,7 @@ impl<E: Engine> Agent<E> {
     }
 
     async fn open_sessions(mut self) -> Infallible {
+        let mut last_refusal = None;
         loop {
             self.description.mark_unchanged();
             self.place.addr.mark_unchanged();
@@ -262,8 +263,10 @@ impl<E: Engine> Agent<E> {
                     false => Contact::Managed,
                 });
             }
-            // Only the first failure is worth a warning.
-            if tries == 0 {
+            // Only the first failure is worth a warning, and a manager's new reason for refusing this node.
+            let refusal = (!error.is_silence()).then(|| error.to_string());
+            let is_new = refusal.is_some_and(|it| last_refusal.replace(it.clone()) != Some(it));
+            if tries == 0 || is_new {
                 tracing::warn!(parent: &span, %error, "no session with a manager");
             } else {
                 tracing::debug!(parent: &span, %error, ?pause, "no session with a manager");

@@ -265,12 +265,10 @@ fn named_descriptors(flags: &NodeFlags) -> Vec<i32> {
 
 /// Removes a stack's services and waits for their tasks. Its secrets and networks stay.
 async fn remove_services(client: &Client, stack: &str) -> CliResult<()> {
-    let services = list_services(client, stack).await?;
-    let ids: Vec<_> = services.iter().map(|service| service.id.to_string()).collect();
-    for id in &ids {
-        client.control().remove_service(pb::ByName { name: id.clone() }).await?;
+    for service in list_services(client, stack).await? {
+        client.control().remove_service(pb::ByName { name: service.id.to_string() }).await?;
     }
-    remove::tasks_ended(client, ids).await
+    remove::tasks_ended(client, stack).await
 }
 
 /// The swarm's earlier address, or a new one if another process has taken that port.

@@ -181,7 +181,10 @@ fn level_10_records() -> [Change; 4] {
 fn level_12_records() -> [Change; 3] {
     let expiry = json!({"expires_at_ns": 7, "set_at_ns": 5, "lasts": true});
     [
-        record("stack-variables/preview".to_owned(), &json!({"names": ["TAG"]})),
+        record(
+            "stack-variables/preview".to_owned(),
+            &json!({"names": ["TAG"], "earlier_names": ["KEY"], "earlier_specs": ["0"]}),
+        ),
         record("stack-expiry/preview".to_owned(), &expiry),
         record("pushed-image/r.example/web:1".to_owned(), &json!({"digest": "sha256:0"})),
     ]

@@ -79,7 +79,8 @@ pub(crate) async fn create(
         }
     }
     let request = pb::CreateServiceRequest { spec: Some((&spec).into()), ..Default::default() };
-    let created = api.control().create_service(request).await?.into_inner();
+    let created = api.control().create_service(request).await;
+    let created = created.map_err(|status| Failure::from(status).with_data_hint())?.into_inner();
     warnings.extend(created.warnings);
     let id = created.id.parse::<Id<Service>>().map(|id| container_id(Id::from_u128(id.as_u128())));
     let body = json!({ "Id": id.unwrap_or(created.id), "Warnings": warnings });

@@ -45,7 +45,9 @@ fn invite(class: &Class) -> Result<Invitation> {
     refusal(class, None, "invite create --starter app.wasm", "{web: {build: app.wasm}}")?;
     assert_eq!((class.admin("image share")?.as_str(), count(class, "image")?), ("", 0));
     class.write("starter.yaml", STARTER)?;
-    let created = class.run(None, &format!("{INVITE} --uses 3 demo"))?;
+    // The starter has a secret, to show that expiry removes it.
+    let line = format!("{INVITE} --uses 3 demo");
+    let created = class.daemon.skep_accepting(&Vec::from_iter(line.split(' ')))?;
     assert!(created.stderr.contains("can run on a manager"), "{created:?}");
     Invitation::at(&created.ok()?)
 }

@@ -107,11 +107,14 @@ impl<E: Engine> Supervisor<E> {
             && let Some(slot) = self.wanted.assigned_grant(id).and_then(|it| it.slot.as_ref())
             && let Err(error) = self.trials.begin(task, slot)
         {
-            return self.refuse_start(id, error);
+            self.refuse_start(id, error);
+        } else {
+            self.start_sandbox(id);
         }
-        self.start_sandbox(id);
         if self.tasks.get(&id).is_none_or(|entry| entry.running.is_none()) {
             self.trials.end(id);
+            // No code has run, so the start may be tried again, as when a device is still in use.
+            self.started.remove_where(|task| task == id);
         }
     }
 

@@ -130,9 +130,13 @@ impl Record for StackExpiry {
 }
 
 /// The names of the variables and other inputs that the client had at a stack's last deploy. Stored under the stack's name, and owned by it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StackVariables {
     pub(crate) names: BTreeSet<String>,
+    /// The inputs that a deploy last gave up. They count again if a service returns to one of `earlier_specs`.
+    pub(crate) earlier_names: BTreeSet<String>,
+    /// The digests of the specs that this deploy replaced.
+    pub(crate) earlier_specs: BTreeSet<String>,
 }
 
 impl Record for StackVariables {

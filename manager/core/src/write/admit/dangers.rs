@@ -7,11 +7,13 @@
 //! | has a key that the caller has accepted | a note |
 //! | otherwise | the write is refused |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{Danger, Error, Note, Result, Service, ServiceSpec, Warnings};
 
 use crate::state::{Change, StackVariables, View, name_some, warnings};
+use crate::write::revision::{members, spec_digest};
+use crate::write::stores::written_services;
 
 /// The inputs that are remembered for a stack, and the length of their names. Real files have a few dozen.
 const VARIABLES_MAX: usize = 200;
@@ -40,35 +42,52 @@ pub(crate) fn record_variables(
     view: &View,
     stack: &str,
     variables: &BTreeMap<String, bool>,
+    changes: &[Change],
 ) -> Option<Change> {
+    let stored = view.get::<StackVariables>(stack);
     let set = variables.iter().filter(|(name, is_set)| **is_set && name.len() <= NAME_BYTES_MAX);
-    let next = StackVariables { names: set.take(VARIABLES_MAX).map(|it| it.0.clone()).collect() };
-    match view.get::<StackVariables>(stack) {
+    let names = set.take(VARIABLES_MAX).map(|it| it.0.clone()).collect();
+    let mut next = StackVariables { names, ..stored.cloned().unwrap_or_default() };
+    let lacking = lacking(view, stack, variables);
+    if !lacking.is_empty() {
+        let replaced = written_services(changes).into_keys().filter_map(|id| view.service(id));
+        next.earlier_specs = replaced.map(|it| spec_digest(view, &it.spec)).collect();
+        next.earlier_names = lacking;
+    }
+    match stored {
         // A client that sends none, such as `skep up`, says nothing about them.
         _ if variables.is_empty() => None,
         Some(stored) if *stored == next => None,
-        _ if next.names.is_empty() => view.remove_record::<StackVariables>(stack),
+        _ if next == StackVariables::default() => view.remove_record::<StackVariables>(stack),
         _ => Some(view.put_record(stack, stack, &next)),
     }
 }
 
+/// The inputs of the stack's present specs that a deploy lacks. `KIND *` stands for the unlisted ones of a kind.
+fn lacking(view: &View, stack: &str, variables: &BTreeMap<String, bool>) -> BTreeSet<String> {
+    let Some(stored) = view.get::<StackVariables>(stack) else { return BTreeSet::new() };
+    let is_earlier = |it: &Service| stored.earlier_specs.contains(&spec_digest(view, &it.spec));
+    let has_returned = !stored.earlier_specs.is_empty() && members(view, stack).any(is_earlier);
+    let had = stored.names.iter().chain(stored.earlier_names.iter().filter(|_| has_returned));
+    let others = |name: &str| variables.get(&format!("{} *", name.split_once(' ')?.0));
+    had.filter(|it| variables.get(*it).or_else(|| others(it)) == Some(&false)).cloned().collect()
+}
+
 /// The danger of a deploy from a shell or directory that lacks inputs of the last one. Any part of a spec can
-/// then differ, such as a volume's name, a port's address or half of a key. `KIND *` stands for the unlisted ones of a kind.
+/// then differ, such as a volume's name, a port's address or half of a key.
 pub(crate) fn unset_variables(
     view: &View,
     stack: &str,
     variables: &BTreeMap<String, bool>,
     changes: &[Change],
 ) -> Option<Danger> {
-    let stored = &view.get::<StackVariables>(stack)?.names;
-    let mut updated =
-        changes.iter().filter_map(Change::written_service).filter_map(|it| view.service(it.id));
-    let version = updated.next().map(version_of)?;
-    let others = |name: &str| variables.get(&format!("{} *", name.split_once(' ')?.0));
-    let unset =
-        stored.iter().filter(|it| variables.get(*it).or_else(|| others(it)) == Some(&false));
-    let names = name_some(unset.map(|it| it.replace(char::is_control, " ")))?;
-    Some(warnings::unset_variables(stack, names).at(version))
+    let versions = Vec::from_iter(members(view, stack).map(version_of));
+    if versions.is_empty() || written_services(changes).is_empty() {
+        return None;
+    }
+    let names = lacking(view, stack, variables).into_iter();
+    let names = name_some(names.map(|it| it.replace(char::is_control, " ")))?;
+    Some(warnings::unset_variables(stack, names).at(versions.join(",")))
 }
 
 /// Applies the other rows. `accepted` is `None` for a rollback or a restore.

@@ -240,7 +240,7 @@ impl Admission<'_> {
             }
             WriteKind::Deploy { stack, expiry, variables } => {
                 changes.extend(expiry.admit(view, &stack.stack, self.now)?);
-                changes.extend(record_variables(view, &stack.stack, variables));
+                changes.extend(record_variables(view, &stack.stack, variables, changes));
             }
             _ => {}
         }

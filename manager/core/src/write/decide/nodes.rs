@@ -29,7 +29,7 @@ use skep_api::{
 
 use super::SlotKey;
 use crate::query::tasks::{runs_once, stays};
-use crate::query::{constraint, held};
+use crate::query::{constraint, held, moves};
 use crate::state::{Change, Pin, View};
 
 /// How long a node is down before its tasks are orphaned, as in Swarm.
@@ -49,6 +49,7 @@ pub(super) fn interrupted(view: &View, id: Id<Node>) -> Vec<Change> {
             && (earliest..=TaskState::Running).contains(&task.status.state)
             && (TaskState::Running..=TaskState::Complete).contains(&task.desired)
             && !(task.is_standing() || stays(view, task) || held::has(view, task))
+            && !moves::keeps(view, task)
     });
     ended.map(|task| status(task, TaskState::Failed, words)).collect()
 }

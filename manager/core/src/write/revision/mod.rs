@@ -291,8 +291,13 @@ impl View {
     }
 }
 
+/// Identifies `spec` also after a rollback has restored it.
+pub(crate) fn spec_digest(view: &View, spec: &ServiceSpec) -> String {
+    RevisionSpec::new(view, spec).digest()
+}
+
 /// The services of a stack, without its running commands.
-pub(super) fn members<'a>(view: &'a View, stack: &'a str) -> impl Iterator<Item = &'a Service> {
+pub(crate) fn members<'a>(view: &'a View, stack: &'a str) -> impl Iterator<Item = &'a Service> {
     view.stack_services(stack).filter(|service| !crate::is_command_job(&service.spec))
 }
 

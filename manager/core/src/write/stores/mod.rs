@@ -30,7 +30,7 @@ use skep_api::{
 
 pub use self::copies::begin_store_survey;
 pub use self::lifecycle::{Retirement, sole_data_warnings};
-pub(crate) use self::per_node::admit_store_scopes;
+pub(crate) use self::per_node::{admit_store_scopes, written_services};
 pub use self::plan::StorePlan;
 pub use self::report::{HeldStore, ReportOutcome, StoreReport};
 pub(crate) use self::servers::store_server_dangers;

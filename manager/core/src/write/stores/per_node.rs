@@ -91,7 +91,7 @@ impl StoreName {
 }
 
 /// The services in `changes`, with `None` for a removed one.
-pub(super) fn written_services(changes: &[Change]) -> BTreeMap<Id<Service>, Option<&Service>> {
+pub(crate) fn written_services(changes: &[Change]) -> BTreeMap<Id<Service>, Option<&Service>> {
     let mut written = BTreeMap::new();
     for change in changes {
         match change {

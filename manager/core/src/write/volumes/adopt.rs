@@ -13,7 +13,9 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use skep_api::{Compat, Id, Mode, Node, Result, Service, Slot, StandardStreams, standalone};
+use skep_api::{
+    Compat, Id, Mode, Node, NodeState, Result, Service, Slot, StandardStreams, standalone,
+};
 
 use super::abandon::holder_name;
 use super::copies::Copies;
@@ -143,7 +145,10 @@ pub(super) fn admit_run(view: &View, service: &Service) -> Result<()> {
         let Some(reason) = reason else { continue };
         let fault = format!("volume {name} is on node {host}, where the task cannot run: {reason}");
         return Err(refused(fault).hint(match view.node(*node) {
-            Some(_) => format!("run it there, or bring the data: `skep volume move {name} NODE`"),
+            Some(it) if it.status.state != NodeState::Ready => {
+                format!("that node is down: wait for it, or give the data up: `skep volume abandon --node {host} {name}`")
+            }
+            Some(_) => format!("bring the data with `skep volume move {name} NODE`, or use `skep run` without -d, which goes to it"),
             None => {
                 format!("restore it, or give it up: `skep volume abandon --node {host} {name}`")
             }

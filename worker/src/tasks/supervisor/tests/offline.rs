@@ -206,6 +206,19 @@ async fn a_task_that_must_not_restart_executes_once_and_only_a_server_outlasts_a
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_refused_start_does_not_count_as_the_only_execution() {
+    let swarm = Swarm::start();
+    let mut task = assignment(1, TaskState::Running);
+    let condition = skep_api::RestartCondition::None;
+    task.restart = Some(RestartPolicy { condition, ..Default::default() });
+    let (source, target) = ("/dev/unoffered".to_owned(), "/dev/meter".to_owned());
+    task.grant.devices.push(skep_api::Device { source, target, readable: true, writable: true });
+    swarm.assign(vec![item(task)]);
+    assert!(swarm.reaches(1, TaskState::Failed).await.err.contains("does not offer"));
+    assert_eq!(std::fs::read_dir(swarm.root.path().join("started")).expect("it exists").count(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cache_that_cannot_record_the_end_of_a_job_loses_only_that_job() {
     let swarm = Swarm::start();
     swarm.assign(vec![item(assignment(1, TaskState::Complete))]);

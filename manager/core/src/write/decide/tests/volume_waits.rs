@@ -180,6 +180,15 @@ fn a_move_for_a_new_service_waits_for_a_job_that_must_not_restart() {
 }
 
 #[test]
+fn a_drain_that_moves_its_volume_waits_for_a_job_that_must_not_restart() {
+    let mut swarm = after("rm db; svc job mode=job:1/1 volume=data restart=none; node n3 drain");
+    assert_eq!(swarm.find("job.0").status.state, TaskState::Running);
+    assert!(cause(&swarm).contains("job: its task is running, and must not restart"));
+    play(&mut swarm, "node n3 down");
+    assert_eq!(swarm.find("job.0").status.state, TaskState::Failed);
+}
+
+#[test]
 fn global_services_and_slots_that_prefer_their_volume_do_not_wait() {
     for (script, slot) in [
         ("node n3 down; svc other volume=data label=skep.volume_affinity:preferred", "other.1"),
