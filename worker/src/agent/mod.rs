@@ -264,7 +264,8 @@ impl<E: Engine> Agent<E> {
                 });
             }
             // Only the first failure is worth a warning, and a manager's new reason for refusing this node.
-            let refusal = (!error.is_silence()).then(|| error.to_string());
+            let is_answer = matches!(&error, SessionError::Refused(it) if std::error::Error::source(it).is_none());
+            let refusal = is_answer.then(|| error.to_string());
             let is_new = refusal.is_some_and(|it| last_refusal.replace(it.clone()) != Some(it));
             if tries == 0 || is_new {
                 tracing::warn!(parent: &span, %error, "no session with a manager");
