@@ -28,8 +28,9 @@ use skep_api::{
 };
 
 use super::SlotKey;
+use crate::query::mounts::Mounts;
 use crate::query::tasks::{runs_once, stays};
-use crate::query::{constraint, held, moves};
+use crate::query::{constraint, held};
 use crate::state::{Change, Pin, View};
 
 /// How long a node is down before its tasks are orphaned, as in Swarm.
@@ -49,9 +50,23 @@ pub(super) fn interrupted(view: &View, id: Id<Node>) -> Vec<Change> {
             && (earliest..=TaskState::Running).contains(&task.status.state)
             && (TaskState::Running..=TaskState::Complete).contains(&task.desired)
             && !(task.is_standing() || stays(view, task) || held::has(view, task))
-            && !moves::keeps(view, task)
+            && (view.is_lost(id) || !awaits_move(view, task, id))
     });
     ended.map(|task| status(task, TaskState::Failed, words)).collect()
+}
+
+/// Whether a move takes a volume of `task` from `node`. It waits for the task, and may not be recorded yet.
+fn awaits_move(view: &View, task: &Task, node: Id<Node>) -> bool {
+    let names = Mounts::of(view, task).filter(|_| task.slot.node().is_none());
+    let names = names.map(|it| it.portable_names()).unwrap_or_default();
+    !names.is_empty()
+        && task.status.state == TaskState::Running
+        && crate::write::volumes::moves::all(view).iter().any(|it| {
+            it.from == node
+                && it.is_active()
+                && !it.stops_tasks()
+                && !names.is_disjoint(&it.volumes)
+        })
 }
 
 const LOST: Words = ("interrupted", "its node was lost, so its outcome is unknown");

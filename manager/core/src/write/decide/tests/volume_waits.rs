@@ -180,12 +180,18 @@ fn a_move_for_a_new_service_waits_for_a_job_that_must_not_restart() {
 }
 
 #[test]
-fn a_drain_that_moves_its_volume_waits_for_a_job_that_must_not_restart() {
-    let mut swarm = after("rm db; svc job mode=job:1/1 volume=data restart=none; node n3 drain");
-    assert_eq!(swarm.find("job.0").status.state, TaskState::Running);
-    assert!(cause(&swarm).contains("job: its task is running, and must not restart"));
-    play(&mut swarm, "node n3 down");
-    assert_eq!(swarm.find("job.0").status.state, TaskState::Failed);
+fn a_drain_that_moves_its_volume_waits_for_a_task_that_must_not_restart() {
+    for (mode, slot) in [("replicas=1", "once.1"), ("mode=job:1/1", "once.0")] {
+        let mut swarm = after(&format!("rm db; svc once {mode} volume=data restart=none"));
+        let id = swarm.find(slot).id;
+        let state = |swarm: &Cluster| swarm.view().task(id).map(|it| (it.desired, it.status.state));
+        let before = state(&swarm);
+        assert_eq!(swarm.find(slot).status.state, TaskState::Running, "{mode}");
+        play(&mut swarm, "node n3 drain; wait 60");
+        assert_eq!((swarm.find(slot).id, state(&swarm)), (id, before), "{mode}");
+        play(&mut swarm, "node n3 down");
+        assert_eq!(state(&swarm).map(|it| it.1), Some(TaskState::Failed), "{mode}");
+    }
 }
 
 #[test]
