@@ -253,7 +253,7 @@ fn every_node_serves_routes_alike_and_an_update_fails_no_request() -> Result<()>
         r#"--label=skep.offline_secrets={"max_age": "1h"}"#,
         "hello:1",
     ];
-    manager.skep(&create)?.ok()?;
+    manager.skep_accepting(&create)?.ok()?;
     wait_for("the certificate", || crate::offline::https(&swarm, "edge.test"), |_| true)?;
     for node in NODES {
         swarm[node].stop()?;
