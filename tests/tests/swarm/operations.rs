@@ -26,7 +26,9 @@ fn restore(swarm: &Swarm, node: &str, file: &str, key: &str) -> Result<skep_test
     let restored = swarm[node].skep_input(&args, key.as_bytes())?;
     if restored.code == 0 {
         let waiting = swarm[node].skep(&["node", "pending", "--format={{.Hostname}}"])?.ok()?;
-        ensure!(waiting.lines().count() == 2, "{waiting}");
+        // The lost managers are workers now, and wait too.
+        let waits = |name: &str| waiting.lines().any(|it| it == name);
+        ensure!(waits("w1") && waits("w2") && !waits(node), "{waiting}");
         swarm[node].skep(&["node", "approve", "w1", "w2"])?.ok()?;
     }
     Ok(restored)

@@ -88,7 +88,13 @@ pub(super) fn recovered(model: &Model, view: &View) -> Checked {
         current.release.image == Image::Missing && (current.may_fail || current.was_chosen);
     // A restore to the middle of a deploy has no earlier version to fall back to.
     let is_unproven = model.restores.chosen.as_ref().is_some_and(|backup| backup.is_unproven);
-    match serves || !has_node || insisted || (is_unproven && !model.has_served) {
+    // A migration executes at most once, so after the loss of its node the operator decides.
+    let migration = view.service_named(crate::operator::app::MIGRATION);
+    let mut runs = migration.into_iter().flat_map(|it| view.tasks_of(it.id));
+    let is_interrupted =
+        runs.any(|it| it.status.state == TaskState::Failed && it.status.message == "interrupted");
+    let is_waiting = is_interrupted && !view.tasks_of(web.id).any(|it| model.has_run(it.id));
+    match serves || !has_node || insisted || is_waiting || (is_unproven && !model.has_served) {
         true => Ok(()),
         false => Err(format!("no task serves under {:?}, {:?}", current.release, model.policy)),
     }
