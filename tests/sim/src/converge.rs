@@ -56,7 +56,7 @@ pub(crate) fn unmet(
     if let Err(what) = crate::invariants::routes_converged(view, agents) {
         return Some(Unmet { invariant: "routes", what });
     }
-    let can_start = |it: &&Service| !was_restored || !awaits_failed_migration(view, it);
+    let can_start = |it: &&Service| !awaits_failed_migration(view, it, was_restored);
     nodes_run_what_is_wanted(view, agents)
         .or_else(|| {
             view.services().filter(can_start).find_map(|service| service_unmet(view, service))
@@ -232,12 +232,13 @@ fn runs(view: &View, service: &Service, task: &Task) -> bool {
         && is_up_to_date(view, service, task)
 }
 
-/// Whether the first start after a restore waits for a migration that shows its failure.
-fn awaits_failed_migration(view: &View, service: &Service) -> bool {
+/// Whether a first start waits for a migration that shows its failure, after a restore or an interruption.
+fn awaits_failed_migration(view: &View, service: &Service, was_restored: bool) -> bool {
     let awaited = unmet_dependencies(view, service);
     let awaited = awaited.iter().filter_map(|name| view.service_named(name));
     let mut runs = awaited.flat_map(|job| view.tasks_of(job.id));
-    service.previous.is_none() && runs.any(|task| task.status.state == TaskState::Failed)
+    let counts = |task: &Task| was_restored || task.status.message == "interrupted";
+    service.previous.is_none() && runs.any(|it| it.status.state == TaskState::Failed && counts(it))
 }
 
 /// Whether the user can see why a slot is not in its desired state.
