@@ -69,7 +69,7 @@ fn the_operator_finds_the_logic_without_revisions_and_targets_within_200_seeds()
         (Bug::PlacementStopsTasks, "placed", 20),
         (Bug::RollbackRevivesSecret, "rotated", 11),
         (Bug::RevisionImagesPruned, "restorable", 12),
-        (Bug::UnchangedDeployUpdates, "unchanged", 96),
+        (Bug::UnchangedDeployUpdates, "unchanged", 1),
         (Bug::RunningTaskHasNoProblem, "listed", 1),
     ]
     .into_iter()
