@@ -32,14 +32,14 @@ pub(super) async fn run(client: &Client, stacks: &[String], detach: bool) -> Cli
                 print_actions(&actions)?;
                 if !detach {
                     let ended = async {
-                        tasks_ended(client, stack).await?;
+                        let ended = tasks_ended(client, stack).await;
                         if !actions.is_empty() {
                             last_backup(client, stack).await;
                         }
-                        CliResult::Ok(())
+                        ended
                     };
                     tokio::select! {
-                        ended = Box::pin(ended) => ended?,
+                        ended = Box::pin(ended) => ended.unwrap_or_else(|error| errors.push(error)),
                         _ = tokio::signal::ctrl_c() => {
                             out::note("Operation continuing in background.");
                             return Err(CliError::silent(crate::interrupt::CODE_INTERRUPTED));
