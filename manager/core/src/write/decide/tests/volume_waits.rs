@@ -134,6 +134,20 @@ fn an_empty_copy_never_replaces_the_volume_of_a_removed_node() {
 }
 
 #[test]
+fn a_refused_run_suggests_a_move_only_while_the_volumes_node_is_up() {
+    for (script, remedy) in
+        [("run", "skep volume move data"), ("node n3 down", "abandon --node n3 data")]
+    {
+        let mut swarm = after(script);
+        let words = ["volume=data", "standalone=keep", "constraint=node.hostname==n1"];
+        let (view, spec) = (swarm.view(), service_spec("run", &words));
+        let mut changes = crate::admit_create_service(&view, spec, &mut swarm.ids).unwrap().changes;
+        let error = crate::write::volumes::admit_volumes(&view, None, &mut changes).err().unwrap();
+        assert!(error.hint.as_ref().is_some_and(|it| it.contains(remedy)), "{script}: {error:?}");
+    }
+}
+
+#[test]
 fn a_run_is_refused_unless_it_can_go_to_its_volume_or_wait_for_it() {
     const ON_N1: &str = "constraint=node.hostname==n1";
     for (script, setting, refusal) in [
